@@ -16,7 +16,7 @@ from typing import Final
 
 from benchmarks.support.figures import Progress, Row, Section
 from benchmarks.throughput import CLIENTS, redis_benchmark
-from cluster.keyspace.eviction import Policy
+from cluster.store.keyspace.eviction import Policy
 from tests.support.servers import KINDS, Server
 from tests.support.wire import encode
 

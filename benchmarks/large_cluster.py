@@ -24,10 +24,10 @@ from benchmarks.support.played_nodes import LIMIT_S, NODE_TIMEOUT_S, PlayedNodes
 from benchmarks.support.played_ports import PlayedPorts, peak_mb
 from benchmarks.support.report import table
 from benchmarks.support.turns import cpu_ns
+from cluster.base.settings import Settings
 from cluster.gossip.nodes import Node
 from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.gossip.wire.messages import EMPTY, Fail, MessageType
-from cluster.settings import Settings
 from tests.support.servers import REPOSITORY, Kind, OurNode, Server, make_server
 from tests.support.waiting import eventually
 

@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.admin.backups.manifest import read_manifest, verify
-from cluster.persistence.rdb_reader import RdbParser, RdbSink, load_slices
+from cluster.store.persistence.rdb_reader import RdbParser, RdbSink, load_slices
 from tests.support.clusters import SLOTS, ClusterFixture, key_slot
 from tests.support.servers import Server, hashslot_cli, redis_cli
 from tests.support.waiting import Timeout, eventually

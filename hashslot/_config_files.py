@@ -1,7 +1,7 @@
 """Reads ``include`` files and ACL files as a node does, so that a set knows its servers' passwords and files.
 
 A test process must not import the server, so this module repeats the rules of cluster/node/config/file.py and
-cluster/acl/file.py, and a test compares them. It judges nothing: a mistake reaches the server, which reports it.
+cluster/store/acl/file.py, and a test compares them. It judges nothing: a mistake reaches the server, which reports it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The system calls with which the fork server owns its nodes. Those that only Linux has are optional.
 
-The fork server cannot use cluster/system.py, because it also starts redis-server when Hashslot's is absent.
+The fork server cannot use cluster/base/system.py, because it also starts redis-server when Hashslot's is absent.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.admin.errors import Refused, UsageError
-from cluster.shell_commands import Placeholder, shell_command
+from cluster.base.shell_commands import Placeholder, shell_command
 from hashslot import background
 from hashslot._changes import lost_files, newer_files
 from hashslot.directives import as_argument, collect

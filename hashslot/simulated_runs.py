@@ -91,7 +91,7 @@ class Caller:
 
 
 def _command(*words: str) -> str:
-    from cluster.shell_commands import shell_command  # The kit alone lacks this package.
+    from cluster.base.shell_commands import shell_command  # The kit alone lacks this package.
 
     return shell_command(*words)
 

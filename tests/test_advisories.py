@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.compat.table import COMPAT_MODES
+from cluster.base.compat.table import COMPAT_MODES
 from cluster.simulation.world import World
 from tests.support.sessions import ServerHarness
 

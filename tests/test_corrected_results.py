@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster.compat.table import COMPAT_MODES
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.base.settings import Settings
 from cluster.gossip.outgoing import announced_ports
-from cluster.settings import Settings
 from tests.support.sessions import HarnessClient, ServerHarness
 
 

@@ -17,9 +17,9 @@ from benchmarks.support.command_cases import COMMAND_CASES
 from benchmarks.support.everyday_cases import CASES
 from benchmarks.support.figures import DIRECTORY, RESULTS, Row, Section, ratio, saved, saved_row
 from benchmarks.support.turns import alternate, paired_row
-from cluster.compat.table import REDIS_7_0
-from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8
-from cluster.sessions.registry import load_command_table, module_commands
+from cluster.base.compat.table import REDIS_7_0
+from cluster.store.sessions.records import BACKPORTED_FROM_REDIS_8_8
+from cluster.store.sessions.registry import load_command_table, module_commands
 
 ADVICE = "python -m benchmarks --pages writes the saved figures"
 

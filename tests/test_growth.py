@@ -9,21 +9,21 @@ from typing import Any
 
 import pytest
 
-from cluster.acl.access import AccessControl
-from cluster.acl.file import parse_users
+from cluster.base.native.rdb_strings import encode_length
+from cluster.base.resp.parser import FastParser, ParserLimits
+from cluster.base.settings import Settings
 from cluster.gossip.nodes_conf import parser
 from cluster.gossip.wire.codec import FrameDecoder
-from cluster.keyspace.glob import matches
-from cluster.native.rdb_strings import encode_length
 from cluster.node.config.rewrite import ConfText
-from cluster.persistence.dump_payload import restore
-from cluster.persistence.rdb_format import RdbType
-from cluster.resp.parser import FastParser, ParserLimits
-from cluster.sessions.key_positions import key_positions_or_none
-from cluster.sessions.registry import read_records
-from cluster.settings import Settings
+from cluster.store.acl.access import AccessControl
+from cluster.store.acl.file import parse_users
+from cluster.store.keyspace.glob import matches
+from cluster.store.persistence.dump_payload import restore
+from cluster.store.persistence.rdb_format import RdbType
+from cluster.store.sessions.key_positions import key_positions_or_none
+from cluster.store.sessions.registry import read_records
 from tests.node.config.config_support import loaded
-from tests.persistence.compact_samples import stored, stream, stream_node
+from tests.store.persistence.compact_samples import stored, stream, stream_node
 from tests.support.cluster_bus import HELLO_BYTES, ME
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode as encode_request

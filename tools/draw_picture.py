@@ -23,7 +23,7 @@ from cluster.admin.connection import Credentials
 from cluster.admin.watch.live_model import LiveModel, Report
 from cluster.admin.watch.live_poller import Poller, watch
 from cluster.admin.watch.live_screen import LiveView
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 
 _PORT: Final = 7000
 _COLUMNS_AND_ROWS: Final = (96, 28)

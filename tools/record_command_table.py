@@ -1,4 +1,4 @@
-"""Record the metadata of all commands from a running server into cluster/sessions/*.json.
+"""Record the metadata of all commands from a running server into cluster/store/sessions/*.json.
 
 Clients route by the replies of COMMAND, so the metadata must be exactly Redis's. Recording the replies ensures this.
 Run it against a freshly started redis-server with the default configuration:
@@ -19,7 +19,7 @@ from typing import Any
 
 import hiredis
 
-TARGET = Path(__file__).resolve().parent.parent / "cluster" / "sessions"
+TARGET = Path(__file__).resolve().parent.parent / "cluster" / "store" / "sessions"
 SENTINEL_TARGET = TARGET.parent / "node" / "sentinel"
 TEXTS = ("summary", "complexity", "history", "replaced_by")
 

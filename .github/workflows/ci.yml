@@ -50,5 +50,5 @@ jobs:
       - name: The fast tests of five more directories
         run: >-
           env -u CI .venv/bin/python -m pytest -q --hypothesis-profile=quick -m "not (slow or ci or release or isolated)"
-          tests/admin/watch tests/docs tests/documents tests/search tests/simulation
+          tests/admin/watch tests/docs tests/extensions/documents tests/extensions/search tests/simulation
       - run: env -u CI .venv/bin/python -m pytest -q --hypothesis-profile=quick tests/commands/test_random_writes.py

@@ -20,10 +20,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from benchmarks.support.played_nodes import LIMIT_S, Sockets, cluster_of
+from cluster.base.resp.encode import bulk
+from cluster.base.resp.parser import ParserLimits, RequestParser
 from cluster.gossip.nodes import Node
 from cluster.gossip.nodes_conf.serializer import describe_nodes
-from cluster.resp.encode import bulk
-from cluster.resp.parser import ParserLimits, RequestParser
 from tests.support.servers import REPOSITORY, Server
 
 _END: Final = b"end of the reply"

@@ -1,4 +1,4 @@
-/* TAKEOVER and removal in a durable shard, for Spin (cluster/durability/takeover.py and lineage.py).
+/* TAKEOVER and removal in a durable shard, for Spin (cluster/extensions/durability/takeover.py and lineage.py).
  *
  *     spin -a [-D...] takeover.pml && cc -O2 -DSAFETY -o pan pan.c && ./pan -m100000
  *

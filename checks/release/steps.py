@@ -32,7 +32,11 @@ _READ_BY_GROUP: Final = {
     "chaos": ("docs/how-to/run-in-containers.md",),
 }
 """What a directory of tests uses without importing it."""
-_TESTS_OF_C: Final = ("tests/native/", "tests/persistence/test_kernel.py", "tests/persistence/test_lzf.py")
+_TESTS_OF_C: Final = (
+    "tests/base/native/",
+    "tests/store/persistence/test_kernel.py",
+    "tests/store/persistence/test_lzf.py",
+)
 _PYTHON: Final = ".venv/bin/python"
 _WITH_WHEEL: Final = "make build/wheel/.done && "
 _PYTEST: Final = f"{_PYTHON} -m pytest -n ${{JOBS:-auto}} --dist loadfile --no-loadscope-reorder"
@@ -120,7 +124,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         Step("pythons", ".ci/reach pypi && make test-pythons", (".ci/test-pythons",)),
         Step("newest", ".ci/reach pypi && .ci/test-newest", _ALL_TESTS),
         Step("platforms", "make test-platforms", (".ci/test-platforms",)),
-        Step("sanitizer", "make test-sanitizer", (*_TESTS_OF_C, "tests/keyspace/", "tests/scripting/")),
+        Step("sanitizer", "make test-sanitizer", (*_TESTS_OF_C, "tests/store/keyspace/", "tests/store/scripting/")),
         Step("clients", ".ci/reach pypi && make test-clients ONLY=pypi", ("tests/clients/", SIMULATOR, *_MANUAL)),
         Step("clients-npm", ".ci/reach npm && make test-clients ONLY=npm", ("tests/clients/", *_MANUAL)),
         Step("fuzz", f"{_WITH_WHEEL}{fuzz}", ("tests/fuzz/",)),

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from checks.routines.outcome import Write
-from cluster.recovery.lost_writes_file import INFO_FIELD, PREFIX
-from cluster.recovery.safety_snapshots import State, listed_in
+from cluster.store.recovery.lost_writes_file import INFO_FIELD, PREFIX
+from cluster.store.recovery.safety_snapshots import State, listed_in
 from tests.support.servers import parse_info
 
 _KEY: Final = re.compile(rb"\{\d+\}\d+")

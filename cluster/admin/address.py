@@ -110,7 +110,7 @@ def resolve_ip(host: str) -> str | None:
 
     IPv4 addresses are preferred, because ``localhost`` can also be ``::1`` and most nodes listen on 127.0.0.1 only.
     """
-    from cluster.machine import MACHINE  # noqa: PLC0415 - The parser of the command line imports this module.
+    from cluster.base.machine import MACHINE  # noqa: PLC0415 - The parser of the command line imports this module.
 
     try:
         found = MACHINE.network.getaddrinfo(host, None)

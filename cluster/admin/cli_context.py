@@ -24,7 +24,7 @@ from cluster.admin.connection import (
 )
 from cluster.admin.console import Console
 from cluster.admin.errors import AdminError, ReplyError
-from cluster.clock import monotonic_ms, stand_still
+from cluster.base.clock import monotonic_ms, stand_still
 
 _LOAD_TIMEOUT_MS: Final = 600_000
 _LOAD_POLL_MS: Final = 100

@@ -19,7 +19,7 @@ from cluster import __version__
 from cluster.admin import unused_options
 from cluster.admin.command_table import COMMAND_GROUPS, COMMANDS, LOCAL_HOSTS, PROGRAM, TLS_VALUES, common_options
 from cluster.admin.command_words import DASHES, Line, Option, split
-from cluster.shell_commands import shell_command
+from cluster.base.shell_commands import shell_command
 
 _WRONG_COUNT = "[ERR] Wrong number of arguments for specified --cluster sub command"
 _SEND_LITERALLY = " Nothing was sent. If it is an argument for the nodes, put -- before their command."

@@ -28,8 +28,8 @@ from cluster.admin.nodes.view import (
     require_cluster_mode,
 )
 from cluster.admin.open_files import require_open_files
-from cluster.machine import MACHINE
-from cluster.shell_commands import Placeholder, cli_command, shell_command
+from cluster.base.machine import MACHINE
+from cluster.base.shell_commands import Placeholder, cli_command, shell_command
 
 if TYPE_CHECKING:
     from cluster.admin.slots.key_migration import MigrationOptions

@@ -25,8 +25,8 @@ from cluster.admin.command_table import COMMANDS, PROGRAM
 from cluster.admin.errors import Aborted
 from cluster.admin.printable import printable, printable_name
 from cluster.admin.shared_lines import is_shared
-from cluster.clock import monotonic_ms
-from cluster.shell_commands import shell_command
+from cluster.base.clock import monotonic_ms
+from cluster.base.shell_commands import shell_command
 
 _BOLD = "\033[29;1m"
 _RED = "\033[31;1m"

@@ -9,7 +9,7 @@ from cluster.admin.address import parse_address, parse_contact, parse_port
 from cluster.admin.command_table import COMMANDS, LOCAL_HOSTS
 from cluster.admin.command_words import Line
 from cluster.admin.passwords import shown_arguments
-from cluster.shell_commands import Placeholder, shell_command
+from cluster.base.shell_commands import Placeholder, shell_command
 
 _WITH_ONE_ADDRESS = ("call", "config", "set-timeout", "backup", "restore", "lost-writes")
 _FOR_ANY_CLUSTER = {"status": "check", "down": "shutdown", "heal": "fix"}

@@ -6,7 +6,7 @@ import contextlib
 import resource
 
 from cluster.admin.errors import Refused
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
 
 _WANTED = 10_240  # The most that every macOS allows.
 _OTHER_FILES = 12

@@ -12,8 +12,8 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster import system
-from cluster.secret_words import COMMANDS_WITH_SECRETS, password_rule_start, secret_start
+from cluster.base import system
+from cluster.base.secret_words import COMMANDS_WITH_SECRETS, password_rule_start, secret_start
 
 HIDDEN: Final = "*"
 _WITH_PASSWORDS: Final = re.compile(

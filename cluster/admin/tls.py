@@ -23,7 +23,7 @@ import attrs
 from cluster.admin.address import Address
 from cluster.admin.errors import TlsError
 from cluster.admin.nodes.node_table import NodeRow
-from cluster.net.hosts import as_server_name
+from cluster.base.net.hosts import as_server_name
 from cluster.node.tls.ciphersuites import choose_ciphersuites
 
 

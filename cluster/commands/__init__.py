@@ -1,4 +1,4 @@
-"""The command handlers. sessions/registry.py states their contract, and strings.py is a good first example.
+"""The command handlers. store/sessions/registry.py states their contract, and strings.py is a good first example.
 
 * Strings: strings.py, bounded_counters.py, lcs.py, bitmaps.py, bitfield.py, hyperloglog.py.
 * Hashes: hashes.py, expiring_fields.py, field_arguments.py.

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import array, integer
 from cluster.commands.bitmaps import parse_offset
-from cluster.errors import CommandError
-from cluster.keyspace.bits import read_field, write_field
-from cluster.keyspace.strings import as_int64, content_of, string_length
-from cluster.resp.encode import array, integer
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import Positions, command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.bits import read_field, write_field
+from cluster.store.keyspace.strings import as_int64, content_of, string_length
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import Positions, command
+from cluster.store.sessions.session import Session
 
 _BAD_TYPE: Final = b"ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
 _ARGUMENTS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3}

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.keyspace import bits as bit_strings
-from cluster.keyspace.strings import as_int64, content_of, string_length
-from cluster.resp.encode import MINUS_ONE, ONE, ZERO, integer
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import MINUS_ONE, ONE, ZERO, integer
+from cluster.store.keyspace import bits as bit_strings
+from cluster.store.keyspace.strings import as_int64, content_of, string_length
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _BAD_OFFSET: Final = b"ERR bit offset is not an integer or out of range"
 _BAD_BIT: Final = b"ERR bit is not an integer or out of range"

@@ -6,12 +6,12 @@ for snapshots, because the push that caused it already counts.
 
 from __future__ import annotations
 
+from cluster.base.native.kernel import bulk, bulk_array
 from cluster.commands.lists import PopMany, parse_side
-from cluster.keyspace.lists import ListValue
-from cluster.native.kernel import bulk, bulk_array
-from cluster.sessions.blocking import Pop, parse_seconds, pop_or_block
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.lists import ListValue
+from cluster.store.sessions.blocking import Pop, parse_seconds, pop_or_block
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 
 class _PopOne(Pop):

@@ -6,9 +6,9 @@ They are replicated as ZPOPMIN and ZPOPMAX.
 from __future__ import annotations
 
 from cluster.commands.sorted_sets import SortedSetPop, parse_multiple_pop
-from cluster.sessions.blocking import parse_seconds, pop_or_block
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.sessions.blocking import parse_seconds, pop_or_block
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 
 @command("bzpopmin")

@@ -5,17 +5,17 @@ from __future__ import annotations
 from fractions import Fraction
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.native.table import PlainText
+from cluster.base.resp.encode import array, bulk, integer
 from cluster.commands.strings import TIMES, absolute_expiry, expire_by_command
-from cluster.errors import CommandError
-from cluster.keyspace import long_double
-from cluster.keyspace.strings import INT64_MAX, INT64_MIN, StringValue, content_of, parse_int64
-from cluster.native.table import PlainText
-from cluster.resp.encode import array, bulk, integer
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.metadata import KEY_ARGUMENT, Metadata, key_range, option
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.keyspace import long_double
+from cluster.store.keyspace.strings import INT64_MAX, INT64_MIN, StringValue, content_of, parse_int64
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.metadata import KEY_ARGUMENT, Metadata, key_range, option
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _GROUPS: Final = {
     **dict.fromkeys((b"BYINT", b"BYFLOAT"), b"BY"),

@@ -1,4 +1,4 @@
-"""``RESTORE key 0 payload CHUNK [REPLACE]``, which loads all keys of a chunk (persistence/chunks.py) or none.
+"""``RESTORE key 0 payload CHUNK [REPLACE]``, which loads all keys of a chunk (store/persistence/chunks.py) or none.
 
 The request passes the checks of a RESTORE of ``key``, and the handler repeats those that depend on the key for the keys
 of the chunk. It neither redirects nor waits for them: after any error, the sender can restore the keys one by one.
@@ -10,14 +10,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster import errors
-from cluster.errors import CommandError, RdbError
-from cluster.persistence.chunks import read_chunk
-from cluster.persistence.dump_payload import dump
-from cluster.resp.encode import OK
-from cluster.sessions.blocking import may_block
-from cluster.sessions.session import Session
+from cluster.base import errors
+from cluster.base.errors import CommandError, RdbError
+from cluster.base.resp.encode import OK
 from cluster.slots.hashing import key_slot
+from cluster.store.persistence.chunks import read_chunk
+from cluster.store.persistence.dump_payload import dump
+from cluster.store.sessions.blocking import may_block
+from cluster.store.sessions.session import Session
 
 
 def has_indexes(client: Session) -> bool:

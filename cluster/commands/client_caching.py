@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.resp.encode import MINUS_ONE, OK, array, bulk, integer
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
-from cluster.sessions.tracking import Tracking
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import MINUS_ONE, OK, array, bulk, integer
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
+from cluster.store.sessions.tracking import Tracking
 
 _SWITCHES = {
     b"bcast": "is_broadcast",

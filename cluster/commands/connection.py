@@ -8,23 +8,23 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import clock, errors
-from cluster.acl.access import DEFAULT_NAME
-from cluster.acl.checks import Reason
-from cluster.acl.passwords import hash_password
+from cluster.base import clock, errors
+from cluster.base.compat.wording import name_and_version
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, bulk, encoders_of, error, integer, simple
+from cluster.base.settings import encode_text
 from cluster.commands.management.cluster_shared import check_plain_database, forbids_other_databases
-from cluster.compat.wording import name_and_version
-from cluster.errors import CommandError
-from cluster.keyspace.strings import INT64_MAX
-from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, bulk, encoders_of, error, integer, simple
-from cluster.sessions.arguments import parse_int32, parse_integer
-from cluster.sessions.blocking import parse_timeout_ms
-from cluster.sessions.help import help_reply
-from cluster.sessions.metadata import Metadata
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, ReplyMode, Session
-from cluster.sessions.transactions import unwatch_all
-from cluster.settings import encode_text
+from cluster.store.acl.access import DEFAULT_NAME
+from cluster.store.acl.checks import Reason
+from cluster.store.acl.passwords import hash_password
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.sessions.arguments import parse_int32, parse_integer
+from cluster.store.sessions.blocking import parse_timeout_ms
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.metadata import Metadata
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import CLIENT_UNBLOCK_KINDS, ReplyMode, Session
+from cluster.store.sessions.transactions import unwatch_all
 
 _UNBLOCKED = b"UNBLOCKED client unblocked via CLIENT UNBLOCK"
 _HINT_FOR_SENTINEL_CLIENTS: Final = b". Sentinel clients need the password too, or cluster-plain-open-sentinel yes"

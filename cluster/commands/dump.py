@@ -10,26 +10,26 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.compat.families import Family
+from cluster.base.errors import CommandError, RdbError
+from cluster.base.resp.encode import OK, bulk
+from cluster.base.resp.quoting import quote
 from cluster.commands.chunks import restore_chunk
 from cluster.commands.large_values import COMPLETE, OUT_OF_ORDER, PIECE, PartialValue
-from cluster.compat.families import Family
-from cluster.errors import CommandError, RdbError
-from cluster.keyspace.expiring_hashes import ExpiringHash
-from cluster.keyspace.strings import INT64_MAX
-from cluster.persistence.added_types import AddedType, added_type_of
-from cluster.persistence.aof_base_writer import commands_of, field_time_commands
-from cluster.persistence.chunks import CHUNK
-from cluster.persistence.dump_payload import dump as dump_value
-from cluster.persistence.dump_payload import only_reader, version_of
-from cluster.persistence.dump_payload import restore as restore_value
-from cluster.persistence.rdb_format import describe_newer, is_newer
-from cluster.resp.encode import OK, bulk
-from cluster.resp.quoting import quote
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.blocking import may_block
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.expiring_hashes import ExpiringHash
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.persistence.added_types import AddedType, added_type_of
+from cluster.store.persistence.aof_base_writer import commands_of, field_time_commands
+from cluster.store.persistence.chunks import CHUNK
+from cluster.store.persistence.dump_payload import dump as dump_value
+from cluster.store.persistence.dump_payload import only_reader, version_of
+from cluster.store.persistence.dump_payload import restore as restore_value
+from cluster.store.persistence.rdb_format import describe_newer, is_newer
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.blocking import may_block
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import Session
 
 
 @command("dump")

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from cluster.keyspace import values
-from cluster.keyspace.packed import is_listpack
-from cluster.sessions.session import Session
+from cluster.store.keyspace import values
+from cluster.store.keyspace.packed import is_listpack
+from cluster.store.sessions.session import Session
 
 _EMBEDDED_MAX_BYTES: Final = 128
 

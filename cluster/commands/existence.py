@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from cluster.keyspace.database import Database
-from cluster.resp.encode import integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.base.resp.encode import integer
+from cluster.store.keyspace.database import Database
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 
 @command("del")

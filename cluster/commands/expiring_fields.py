@@ -12,17 +12,17 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, NamedTuple, TypeVar
 
+from cluster.base.compat.families import Family
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import MINUS_ONE, MINUS_TWO, ONE, ZERO, array, bulk, integer
 from cluster.commands.field_arguments import UNITS, FieldRequest, Grammar, ValkeyGrammar, with_fields_last
 from cluster.commands.keys import expire_condition_holds
-from cluster.compat.families import Family
-from cluster.errors import CommandError
-from cluster.keyspace.access.hashes import Hash
-from cluster.keyspace.expiring_hashes import LATEST_MS, ExpiringHash, has_times
-from cluster.keyspace.expiry_policy import ExpiryPolicy
-from cluster.keyspace.field_expiry import is_expired
-from cluster.resp.encode import MINUS_ONE, MINUS_TWO, ONE, ZERO, array, bulk, integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.access.hashes import Hash
+from cluster.store.keyspace.expiring_hashes import LATEST_MS, ExpiringHash, has_times
+from cluster.store.keyspace.expiry_policy import ExpiryPolicy
+from cluster.store.keyspace.field_expiry import is_expired
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 T = TypeVar("T")
 

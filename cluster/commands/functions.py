@@ -1,6 +1,6 @@
 """FCALL, FCALL_RO and FUNCTION (functions.c).
 
-cluster.scripting stores the functions, cluster.node.execution.scripts runs them.
+cluster.store.scripting stores the functions, cluster.node.execution.scripts runs them.
 """
 
 from __future__ import annotations
@@ -8,19 +8,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.errors import CommandError, RdbError
+from cluster.base.resp.encode import OK, array, bulk, bulk_array, integer, simple
 from cluster.commands.scripting import key_count_of
-from cluster.errors import CommandError, RdbError
-from cluster.keyspace.glob import matches
-from cluster.persistence.dump_payload import WRONG_VERSION_OR_CHECKSUM, only_reader, verify, version_of
-from cluster.persistence.function_payload import dump_libraries, restore_libraries
-from cluster.persistence.rdb_format import describe_newer, is_newer
-from cluster.resp.encode import OK, array, bulk, bulk_array, integer, simple
-from cluster.scripting.flags import FLAG_NAMES
-from cluster.scripting.functions import ENGINE_NAME, LOAD_TIMEOUT_MS, Collection, Function, Library, LibraryError
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.glob import matches
+from cluster.store.persistence.dump_payload import WRONG_VERSION_OR_CHECKSUM, only_reader, verify, version_of
+from cluster.store.persistence.function_payload import dump_libraries, restore_libraries
+from cluster.store.persistence.rdb_format import describe_newer, is_newer
+from cluster.store.scripting.flags import FLAG_NAMES
+from cluster.store.scripting.functions import ENGINE_NAME, LOAD_TIMEOUT_MS, Collection, Function, Library, LibraryError
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import Session
 
 _RESTORE_POLICIES: Final = (b"flush", b"append", b"replace")
 

@@ -8,22 +8,22 @@ from functools import partial
 from itertools import chain, islice
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.compat.families import Family
+from cluster.base.errors import CommandError
+from cluster.base.native.partial_sort import FIRST_OF, sorted_positions
+from cluster.base.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
+from cluster.base.resp.long_replies import BATCH, batches, merged
 from cluster.commands.sorted_runs import RUN, in_order
 from cluster.commands.sorted_set_ranges import store_result
 from cluster.commands.sorted_sets import add_members
-from cluster.compat.families import Family
-from cluster.errors import CommandError
-from cluster.keyspace import geohash
-from cluster.keyspace.access.sorted_sets import SortedSet
-from cluster.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, UNITS_M, Shape
-from cluster.keyspace.strings import INT64_MIN
-from cluster.native.partial_sort import FIRST_OF, sorted_positions
-from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer
-from cluster.resp.long_replies import BATCH, batches, merged
-from cluster.sessions.arguments import parse_double, parse_int32, parse_integer
-from cluster.sessions.registry import Positions, command
-from cluster.sessions.session import Session
+from cluster.store.keyspace import geohash
+from cluster.store.keyspace.access.sorted_sets import SortedSet
+from cluster.store.keyspace.geohash import LATITUDE_MAX, LONGITUDE_MAX, UNITS_M, Shape
+from cluster.store.keyspace.strings import INT64_MIN
+from cluster.store.sessions.arguments import parse_double, parse_int32, parse_integer
+from cluster.store.sessions.registry import Positions, command
+from cluster.store.sessions.session import Session
 
 _ADD_OPTIONS: Final = frozenset({b"NX", b"XX", b"CH"})
 _TWO_TO_63: Final = 2.0**63

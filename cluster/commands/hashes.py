@@ -6,18 +6,18 @@ from functools import partial
 from itertools import islice
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, bulk_array, integer
+from cluster.base.resp.long_replies import ARRAY, BATCH, MAP, batches, bulk_reply, merged
 from cluster.commands.strings import texts_reply
-from cluster.errors import CommandError
-from cluster.keyspace import long_double
-from cluster.keyspace.access.hashes import Hash
-from cluster.keyspace.members import drawn_batches, sample_positions
-from cluster.keyspace.strings import INT64_MAX, INT64_MIN, parse_int64
-from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, bulk_array, integer
-from cluster.resp.long_replies import ARRAY, BATCH, MAP, batches, bulk_reply, merged
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.scanning import (
+from cluster.store.keyspace import long_double
+from cluster.store.keyspace.access.hashes import Hash
+from cluster.store.keyspace.members import drawn_batches, sample_positions
+from cluster.store.keyspace.strings import INT64_MAX, INT64_MIN, parse_int64
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.scanning import (
     EMPTY_SCAN,
     check_repeated_draws,
     parse_cursor,
@@ -25,7 +25,7 @@ from cluster.sessions.scanning import (
     parse_scan_options,
     scan_members,
 )
-from cluster.sessions.session import Session
+from cluster.store.sessions.session import Session
 
 _NOT_FINITE: Final = b"ERR increment would produce NaN or Infinity"
 

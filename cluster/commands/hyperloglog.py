@@ -1,17 +1,17 @@
-"""HyperLogLog commands (hyperloglog.c). Values are strings; keyspace/hyperloglog.py describes their format."""
+"""HyperLogLog commands (hyperloglog.c). Values are strings; store/keyspace/hyperloglog.py describes their format."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from cluster.errors import CommandError
-from cluster.keyspace import hyperloglog
-from cluster.keyspace.database import Database
-from cluster.keyspace.hyperloglog import CorruptedError
-from cluster.keyspace.strings import StringValue, as_int64
-from cluster.resp.encode import OK, ONE, ZERO, array, bulk, integer, simple
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import Session
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, ONE, ZERO, array, bulk, integer, simple
+from cluster.store.keyspace import hyperloglog
+from cluster.store.keyspace.database import Database
+from cluster.store.keyspace.hyperloglog import CorruptedError
+from cluster.store.keyspace.strings import StringValue, as_int64
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import Session
 
 _NOT_ONE: Final = b"WRONGTYPE Key is not a valid HyperLogLog string value."
 _CORRUPTED: Final = b"INVALIDOBJ Corrupted HLL object detected"

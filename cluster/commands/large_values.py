@@ -18,15 +18,15 @@ from collections.abc import Callable, Generator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple, TypeAlias
 
-from cluster import clock, errors
-from cluster.errors import CommandError
-from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.lists import ListValue
-from cluster.keyspace.sets import SetValue
-from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.persistence.aof_base_writer import REWRITERS
-from cluster.sessions.arguments import parse_double
-from cluster.settings import Settings
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.settings import Settings
+from cluster.store.keyspace.hashes import HashValue
+from cluster.store.keyspace.lists import ListValue
+from cluster.store.keyspace.sets import SetValue
+from cluster.store.keyspace.sorted_sets import SortedSetValue
+from cluster.store.persistence.aof_base_writer import REWRITERS
+from cluster.store.sessions.arguments import parse_double
 
 ELEMENTS_MIN: Final = 5000
 """Collections with fewer elements are migrated with a single RESTORE."""

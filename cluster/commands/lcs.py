@@ -14,13 +14,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.keyspace.strings import is_string, to_bytes
-from cluster.resp.encode import array, bulk, integer
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import array, bulk, integer
+from cluster.store.keyspace.strings import is_string, to_bytes
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _CELL_BYTES: Final = 4
 """Cell size of Redis's table. Requests whose table would be too large are refused."""

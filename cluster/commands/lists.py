@@ -5,17 +5,17 @@ from __future__ import annotations
 from itertools import starmap
 from typing import Final
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.keyspace.access.lists import List
-from cluster.keyspace.lists import ListValue, Node
-from cluster.keyspace.strings import INT64_MAX
-from cluster.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array, bulk, bulk_array, bulk_strings, integer
-from cluster.resp.long_replies import BATCH, bulk_reply, merged
-from cluster.sessions.arguments import parse_integer, parse_pop
-from cluster.sessions.blocking import Pop, pop_first
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array, bulk, bulk_array, bulk_strings, integer
+from cluster.base.resp.long_replies import BATCH, bulk_reply, merged
+from cluster.store.keyspace.access.lists import List
+from cluster.store.keyspace.lists import ListValue, Node
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.sessions.arguments import parse_integer, parse_pop
+from cluster.store.sessions.blocking import Pop, pop_first
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _BAD_RANK: Final = (
     b"ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start "

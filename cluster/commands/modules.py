@@ -1,7 +1,8 @@
 """Table entries for the commands that Redis 8 has from its modules for JSON and search.
 
-The handlers live in cluster/documents/ and cluster/search/, which a node imports before the first call
-(cluster/late_imports.py). The handler of JSON.SET is the function ``json_set`` of the module that its entry names.
+The handlers live in cluster/extensions/documents/ and cluster/extensions/search/, which a node imports before the first
+call (cluster/base/late_imports.py). The handler of JSON.SET is the function ``json_set`` of the module that its entry
+names.
 """
 
 from __future__ import annotations
@@ -9,13 +10,13 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING, Final
 
-from cluster.acl.checks import NeededPrefix, every_key
-from cluster.errors import CommandError
-from cluster.persistence.added_types import DOCUMENT
-from cluster.resp.encode import array
-from cluster.sessions.metadata import KeySpec, Metadata, key_range
-from cluster.sessions.registry import Command, Flag, Handler, command
-from cluster.sessions.session import Session
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import array
+from cluster.store.acl.checks import NeededPrefix, every_key
+from cluster.store.persistence.added_types import DOCUMENT
+from cluster.store.sessions.metadata import KeySpec, Metadata, key_range
+from cluster.store.sessions.registry import Command, Flag, Handler, command
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -51,7 +52,7 @@ _JSON: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "json.toggle": (-2, "write", _CHANGES, "writing", "Negate booleans"),
     "json.type": (-2, "readonly", _READS, "reading", "Get the types of values"),
 }
-"""Arity, flags, keys, the Python module in cluster/documents/, and the summary."""
+"""Arity, flags, keys, the Python module in cluster/extensions/documents/, and the summary."""
 
 _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "ft._list": (-1, "readonly", [], "commands", "List the indexes"),
@@ -81,7 +82,7 @@ _SEARCH: Final[dict[str, tuple[int, str, list[KeySpec], str, str]]] = {
     "ft.search": (-3, "readonly", [], "result_commands", "Find documents"),
     "ft.tagvals": (3, "readonly", [], "result_commands", "List the different tags of a field"),
 }
-"""The same for cluster/search/. An index is no key, so a cluster client may ask any node."""
+"""The same for cluster/extensions/search/. An index is no key, so a cluster client may ask any node."""
 
 _DROPS: Final = "write slow dangerous"
 SEARCH_RIGHTS: Final[dict[str, tuple[str, str]]] = {
@@ -101,15 +102,15 @@ SEARCH_RIGHTS: Final[dict[str, tuple[str, str]]] = {
     "ft._list": ("admin slow", ""),
     "ft._definitions": ("read slow", ""),
 }
-"""The ACL categories besides @search, as in Redis 8, and the function of cluster/search/permissions.py that finds the
-prefixes of a request. A command without an entry needs all keys."""
+"""The ACL categories besides @search, as in Redis 8, and the function of cluster/extensions/search/permissions.py that
+finds the prefixes of a request. A command without an entry needs all keys."""
 
 
 def needed_prefixes(server: Server, row: Command, argv: list[bytes]) -> list[NeededPrefix]:
     """Return the key permissions that a search command needs."""
     try:
         finder = SEARCH_RIGHTS[row.name.decode()][1]
-        find = getattr(importlib.import_module("cluster.search.permissions"), finder) if finder else None
+        find = getattr(importlib.import_module("cluster.extensions.search.permissions"), finder) if finder else None
     except (KeyError, ImportError, OSError):
         return every_key(row, argv)
     return [] if find is None else list(find(server, argv))

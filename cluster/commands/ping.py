@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.resp.encode import EMPTY_BULK, PONG, array, bulk
 from cluster.commands.management.cluster_setslot import NOTE, apply_replicated_setslot
-from cluster.resp.encode import EMPTY_BULK, PONG, array, bulk
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import Session
 from cluster.slots.ledger import ENTRY_PREFIX
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import Session
 
 
 @command("ping", Flag.ALLOWED_WHEN_SUBSCRIBED)

@@ -5,14 +5,14 @@ from __future__ import annotations
 from functools import partial
 from typing import Final
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.resp.encode import OK, array, bulk, integer
-from cluster.scripting.api import SHA_DIGITS
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import Session
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, array, bulk, integer
+from cluster.store.scripting.api import SHA_DIGITS
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import Session
 
 NO_SCRIPT: Final = b"NOSCRIPT No matching script. Please use EVAL."
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.keyspace.members import drawn_batches
-from cluster.keyspace.sets import Distinct, difference, intersection, stored_set, union
-from cluster.resp.encode import EMPTY_ARRAY, ONE, ZERO, array, bulk, bulk_array, integer
-from cluster.resp.long_replies import ARRAY, BATCH, SET, bulk_reply, merged
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.scanning import (
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import EMPTY_ARRAY, ONE, ZERO, array, bulk, bulk_array, integer
+from cluster.base.resp.long_replies import ARRAY, BATCH, SET, bulk_reply, merged
+from cluster.store.keyspace.members import drawn_batches
+from cluster.store.keyspace.sets import Distinct, difference, intersection, stored_set, union
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.scanning import (
     EMPTY_SCAN,
     check_repeated_draws,
     parse_cursor,
@@ -21,7 +21,7 @@ from cluster.sessions.scanning import (
     parse_scan_options,
     scan_members,
 )
-from cluster.sessions.session import Session
+from cluster.store.sessions.session import Session
 
 
 def _set_reply(client: Session, members: Iterable[bytes]) -> bytes:

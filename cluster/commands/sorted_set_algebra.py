@@ -12,21 +12,21 @@ from functools import partial
 from itertools import repeat, starmap
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import bulk_array, integer
+from cluster.base.resp.long_replies import merged
 from cluster.commands.sorted_set_ranges import Scores, new_scores, put_score, store_result
 from cluster.commands.sorted_sets import scored_reply, window_reply
-from cluster.errors import CommandError
-from cluster.keyspace.access.collection import split_span
-from cluster.keyspace.access.sets import Set
-from cluster.keyspace.access.sorted_sets import SortedSet
-from cluster.keyspace.database import Database
-from cluster.keyspace.sets import SetValue
-from cluster.keyspace.strings import INT64_MAX
-from cluster.resp.encode import bulk_array, integer
-from cluster.resp.long_replies import merged
-from cluster.sessions.arguments import parse_bounded, parse_double, parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.access.collection import split_span
+from cluster.store.keyspace.access.sets import Set
+from cluster.store.keyspace.access.sorted_sets import SortedSet
+from cluster.store.keyspace.database import Database
+from cluster.store.keyspace.sets import SetValue
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.sessions.arguments import parse_bounded, parse_double, parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _SUM: Final = 0
 _MIN: Final = 1

@@ -11,16 +11,16 @@ import math
 from abc import ABC, abstractmethod
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.native.members import RANKED_TABLE, RankedTable
+from cluster.base.resp.encode import integer
 from cluster.commands.sorted_sets import span_reply
-from cluster.errors import CommandError
-from cluster.keyspace.access.sorted_sets import SortedSet
-from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.native.members import RANKED_TABLE, RankedTable
-from cluster.resp.encode import integer
-from cluster.sessions.arguments import parse_integer, strtod
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.access.sorted_sets import SortedSet
+from cluster.store.keyspace.sorted_sets import SortedSetValue
+from cluster.store.sessions.arguments import parse_integer, strtod
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 Span = tuple[int, int]
 """A half-open range of ranks; empty if its end is not greater than its start."""

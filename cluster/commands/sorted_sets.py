@@ -10,20 +10,20 @@ from functools import partial
 from itertools import starmap
 from typing import Final
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.keyspace.access.sorted_sets import SortedSet, Window
-from cluster.keyspace.members import drawn_batches, sample_positions
-from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.keyspace.strings import INT64_MAX
-from cluster.native.listpack_entries import compact_score_text
-from cluster.resp.doubles import short_double
-from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, format_double, integer
-from cluster.resp.long_replies import BATCH, merged
-from cluster.sessions.arguments import parse_double, parse_integer, parse_pop
-from cluster.sessions.blocking import Pop, pop_first
-from cluster.sessions.registry import command
-from cluster.sessions.scanning import (
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.native.listpack_entries import compact_score_text
+from cluster.base.resp.doubles import short_double
+from cluster.base.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, format_double, integer
+from cluster.base.resp.long_replies import BATCH, merged
+from cluster.store.keyspace.access.sorted_sets import SortedSet, Window
+from cluster.store.keyspace.members import drawn_batches, sample_positions
+from cluster.store.keyspace.sorted_sets import SortedSetValue
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.sessions.arguments import parse_double, parse_integer, parse_pop
+from cluster.store.sessions.blocking import Pop, pop_first
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.scanning import (
     EMPTY_SCAN,
     check_repeated_draws,
     parse_cursor,
@@ -31,7 +31,7 @@ from cluster.sessions.scanning import (
     parse_scan_options,
     scan_members,
 )
-from cluster.sessions.session import Session
+from cluster.store.sessions.session import Session
 
 _NX: Final = 1
 _XX: Final = 2

@@ -8,17 +8,17 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
-from cluster.keyspace.streams import StreamValue, Trim
-from cluster.keyspace.strings import INT64_MAX
-from cluster.native.kernel import id_text, simple_id
-from cluster.resp.encode import array, bulk
-from cluster.resp.long_replies import Elements
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.metadata import KEY_ARGUMENT, Metadata, key_range, option
-from cluster.sessions.session import Session
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.native.kernel import id_text, simple_id
+from cluster.base.resp.encode import array, bulk
+from cluster.base.resp.long_replies import Elements
+from cluster.store.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId, make_id
+from cluster.store.keyspace.streams import StreamValue, Trim
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.metadata import KEY_ARGUMENT, Metadata, key_range, option
+from cluster.store.sessions.session import Session
 
 _INVALID_ID: Final = b"ERR Invalid stream ID specified as stream command argument"
 _ID_TEXT_BYTES_MAX: Final = 127

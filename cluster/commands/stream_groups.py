@@ -8,7 +8,12 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.native.kernel import id_text
+from cluster.base.native.stream_nodes import StreamNode
+from cluster.base.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, integer
+from cluster.base.resp.long_replies import Elements
 from cluster.commands.stream_arguments import (
     id_reply,
     parse_any_id,
@@ -19,19 +24,14 @@ from cluster.commands.stream_arguments import (
     read_id,
 )
 from cluster.commands.stream_reading import claim_effect, create_consumer, notify_of_group, position_effect
-from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Consumer, Group, Pending, valid_entries_read
-from cluster.keyspace.stream_ids import StreamId
-from cluster.keyspace.streams import StreamValue, checked_stream
-from cluster.keyspace.strings import as_int64
-from cluster.native.kernel import id_text
-from cluster.native.stream_nodes import StreamNode
-from cluster.resp.encode import EMPTY_ARRAY, OK, ONE, ZERO, array, bulk, integer
-from cluster.resp.long_replies import Elements
-from cluster.sessions.arguments import parse_bounded, parse_integer
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import Positions, command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Consumer, Group, Pending, valid_entries_read
+from cluster.store.keyspace.stream_ids import StreamId
+from cluster.store.keyspace.streams import StreamValue, checked_stream
+from cluster.store.keyspace.strings import as_int64
+from cluster.store.sessions.arguments import parse_bounded, parse_integer
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import Positions, command
+from cluster.store.sessions.session import Session
 
 _AUTOCLAIM_COUNT: Final = 100
 _AUTOCLAIM_COUNT_MAX: Final = (2**63 - 1) // 16

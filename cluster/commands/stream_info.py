@@ -5,21 +5,28 @@ from __future__ import annotations
 from itertools import islice
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import array, bulk, integer
 from cluster.commands.stream_arguments import encode_range, id_reply
 from cluster.commands.stream_groups import no_such_group, owner_reply, syntax_error
-from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, NEVER_ACTIVE, RELEASED, Consumer, Group, Pending
-from cluster.keyspace.group_progress import lag_of
-from cluster.keyspace.producers import PRODUCERS_GROUP, holds_records
-from cluster.keyspace.stream_ids import MAX_ID
-from cluster.keyspace.streams import StreamValue
-from cluster.keyspace.strings import as_int64
-from cluster.resp.encode import array, bulk, integer
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.consumer_groups import (
+    ENTRIES_READ_UNKNOWN,
+    NEVER_ACTIVE,
+    RELEASED,
+    Consumer,
+    Group,
+    Pending,
+)
+from cluster.store.keyspace.group_progress import lag_of
+from cluster.store.keyspace.producers import PRODUCERS_GROUP, holds_records
+from cluster.store.keyspace.stream_ids import MAX_ID
+from cluster.store.keyspace.streams import StreamValue
+from cluster.store.keyspace.strings import as_int64
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _FULL_COUNT: Final = 10
 """Default COUNT of XINFO STREAM FULL: the number of entries shown per list."""

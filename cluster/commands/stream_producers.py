@@ -1,7 +1,7 @@
 """Idempotent producers, as in Redis 8.8: the options IDMP and IDMPAUTO of XADD, XCFGSET and XIDMPRECORD.
 
-The records are the consumers of a reserved group (keyspace/producers.py). Replicas get their changes as XGROUP, in one
-unit with the entry.
+The records are the consumers of a reserved group (store/keyspace/producers.py). Replicas get their changes as XGROUP,
+in one unit with the entry.
 """
 
 from __future__ import annotations
@@ -9,11 +9,13 @@ from __future__ import annotations
 import hashlib
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.native.kernel import id_text
+from cluster.base.resp.encode import OK, bulk
 from cluster.commands.stream_arguments import later_metadata, parse_id
-from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import Group
-from cluster.keyspace.producers import (
+from cluster.store.keyspace.consumer_groups import Group
+from cluster.store.keyspace.producers import (
     MOST_RECORDS,
     MOST_SECONDS,
     PRODUCERS_GROUP,
@@ -24,14 +26,12 @@ from cluster.keyspace.producers import (
     record_name,
     short_producer,
 )
-from cluster.keyspace.stream_ids import StreamId
-from cluster.keyspace.streams import StreamValue
-from cluster.native.kernel import id_text
-from cluster.resp.encode import OK, bulk
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.metadata import option
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.stream_ids import StreamId
+from cluster.store.keyspace.streams import StreamValue
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.metadata import option
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _DURATION: Final = b"IDMP-DURATION"
 _MAXSIZE: Final = b"IDMP-MAXSIZE"

@@ -11,28 +11,28 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import clock, errors
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.native.kernel import id_text
+from cluster.base.resp.encode import bulk, integer
+from cluster.base.resp.long_replies import Elements
 from cluster.commands.stream_arguments import (
     encode_entry,
     encode_range,
     id_reply,
     parse_id,
 )
-from cluster.errors import CommandError
-from cluster.keyspace.consumer_groups import RELEASED, Consumer, Group, Pending, valid_entries_read
-from cluster.keyspace.database import Database
-from cluster.keyspace.group_progress import read_with
-from cluster.keyspace.producers import holds_records
-from cluster.keyspace.stream_ids import MAX_ID, StreamId
-from cluster.keyspace.streams import StreamValue
-from cluster.keyspace.strings import INT64_MAX, as_int64
-from cluster.native.kernel import id_text
-from cluster.resp.encode import bulk, integer
-from cluster.resp.long_replies import Elements
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.blocking import KeyWaiter, may_block, parse_timeout_ms
-from cluster.sessions.registry import Positions, command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.consumer_groups import RELEASED, Consumer, Group, Pending, valid_entries_read
+from cluster.store.keyspace.database import Database
+from cluster.store.keyspace.group_progress import read_with
+from cluster.store.keyspace.producers import holds_records
+from cluster.store.keyspace.stream_ids import MAX_ID, StreamId
+from cluster.store.keyspace.streams import StreamValue
+from cluster.store.keyspace.strings import INT64_MAX, as_int64
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.blocking import KeyWaiter, may_block, parse_timeout_ms
+from cluster.store.sessions.registry import Positions, command
+from cluster.store.sessions.session import Session
 
 _BLOCKED_COUNT: Final = 1000
 """Number of entries for a blocked client without COUNT (XREAD_BLOCKED_DEFAULT_COUNT)."""

@@ -10,7 +10,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.native.kernel import id_text
+from cluster.base.resp.encode import array, integer
 from cluster.commands.stream_arguments import (
     ACKED,
     DELREF,
@@ -22,15 +25,12 @@ from cluster.commands.stream_arguments import (
     later_metadata,
     parse_id,
 )
-from cluster.errors import CommandError
-from cluster.keyspace.stream_ids import MAX_ID, StreamId
-from cluster.keyspace.streams import StreamValue, Trim
-from cluster.keyspace.strings import INT64_MAX
-from cluster.native.kernel import id_text
-from cluster.resp.encode import array, integer
-from cluster.sessions.arguments import parse_bounded
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.stream_ids import MAX_ID, StreamId
+from cluster.store.keyspace.streams import StreamValue, Trim
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.sessions.arguments import parse_bounded
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _MISSING: Final = integer(-1)
 _DELETED: Final = integer(1)

@@ -1,26 +1,26 @@
 """XNACK of Redis 8.8: a consumer releases pending entries, so that others can claim them at once.
 
-Replicas get an XCLAIM for the reserved consumer of released entries (keyspace/consumer_groups.py). XCLAIM cannot pass
-on an entry that was deleted from the stream, so such an entry is acknowledged instead.
+Replicas get an XCLAIM for the reserved consumer of released entries (store/keyspace/consumer_groups.py). XCLAIM cannot
+pass on an entry that was deleted from the stream, so such an entry is acknowledged instead.
 """
 
 from __future__ import annotations
 
 from typing import Any, Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.native.kernel import id_text
+from cluster.base.resp.encode import integer
 from cluster.commands.stream_arguments import GROUP_ARGUMENT, IDS_ARGUMENTS, later_metadata, parse_id
 from cluster.commands.stream_groups import claimed_from
 from cluster.commands.stream_reading import claim_effect
-from cluster.errors import CommandError
-from cluster.keyspace.stream_ids import StreamId
-from cluster.keyspace.strings import INT64_MAX
-from cluster.native.kernel import id_text
-from cluster.resp.encode import integer
-from cluster.sessions.arguments import parse_bounded, parse_integer
-from cluster.sessions.metadata import option
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.stream_ids import StreamId
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.sessions.arguments import parse_bounded, parse_integer
+from cluster.store.sessions.metadata import option
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _COUNT_CHANGES: Final = {b"SILENT": -1, b"FAIL": 0, b"FATAL": INT64_MAX}
 """The number that each mode adds to the count of deliveries. The count stays between 0 and INT64_MAX."""

@@ -11,7 +11,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.native.kernel import id_text
+from cluster.base.resp.encode import EMPTY_ARRAY, OK, ZERO, bulk, integer
 from cluster.commands.stream_arguments import (
     TrimOptions,
     encode_range,
@@ -24,14 +27,11 @@ from cluster.commands.stream_arguments import (
 )
 from cluster.commands.stream_producers import add_record, find_record, message_of, record_effect
 from cluster.commands.stream_references import trim_by_policy
-from cluster.errors import CommandError
-from cluster.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
-from cluster.keyspace.streams import StreamValue
-from cluster.native.kernel import id_text
-from cluster.resp.encode import EMPTY_ARRAY, OK, ZERO, bulk, integer
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.stream_ids import MAX_ID, MAX_PART, StreamId
+from cluster.store.keyspace.streams import StreamValue
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _BY_THE_CLOCK: Final = TrimOptions(id_place=2)
 """The options of ``XADD key *``. This object is shared and must not be changed."""

@@ -6,12 +6,12 @@ several.
 
 from __future__ import annotations
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.resp.encode import OK, array, error
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import Session, Transaction
-from cluster.sessions.transactions import discard_transaction, unwatch_all
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, array, error
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import Session, Transaction
+from cluster.store.sessions.transactions import discard_transaction, unwatch_all
 
 
 @command("multi", Flag.NOT_QUEUED)

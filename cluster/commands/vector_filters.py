@@ -13,8 +13,8 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any, Final, NamedTuple
 
-from cluster.errors import CommandError, quoted
-from cluster.sessions.arguments import strtod
+from cluster.base.errors import CommandError, quoted
+from cluster.store.sessions.arguments import strtod
 
 EXPRESSION_BYTES_MAX: Final = 65536
 

@@ -10,11 +10,12 @@ from array import array as typed_array
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer, simple
 from cluster.commands.vector_filters import Filter
-from cluster.errors import CommandError
-from cluster.keyspace.members import sample
-from cluster.keyspace.vector_sets import (
+from cluster.store.keyspace.members import sample
+from cluster.store.keyspace.vector_sets import (
     DIMENSIONS_MAX,
     LINKS_MAX,
     LINKS_MIN,
@@ -23,12 +24,11 @@ from cluster.keyspace.vector_sets import (
     VectorSetValue,
     project,
 )
-from cluster.persistence.added_types import VECTOR_SET
-from cluster.resp.encode import EMPTY_ARRAY, array, bulk, bulk_array, integer, simple
-from cluster.sessions.arguments import parse_bounded, parse_double, parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.scanning import check_repeated_draws
-from cluster.sessions.session import Session
+from cluster.store.persistence.added_types import VECTOR_SET
+from cluster.store.sessions.arguments import parse_bounded, parse_double, parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.scanning import check_repeated_draws
+from cluster.store.sessions.session import Session
 
 _INVALID_VECTOR: Final = b"ERR invalid vector specification"
 _ANY: Final = 2**63 - 1

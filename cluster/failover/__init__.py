@@ -1,8 +1,8 @@
 """Failover: replica elections, config epochs, and the CLUSTER commands that change roles and slots.
 
 When gossip marks a master as FAIL, its most up-to-date replica increments the epoch and requests votes. With the votes
-of a majority of masters it takes over the slots. Durable shards hold their own elections (cluster/durability/). This
-package does no I/O. Start reading at engine.py, which combines it with gossip.
+of a majority of masters it takes over the slots. Durable shards hold their own elections
+(cluster/extensions/durability/). This package does no I/O. Start reading at engine.py, which combines it with gossip.
 
 The modules of this directory implement the Redis Cluster specification, and its subpackages are extensions.
 

@@ -10,13 +10,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.base.settings import Settings
 from cluster.gossip import membership
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE_UPDATE, Context
 from cluster.gossip.nodes import Extensions, Node, NodeFlags
 from cluster.gossip.wire.messages import Gossip, Header
 from cluster.gossip.wire.profiles import Profile, is_word
-from cluster.settings import Settings
 from cluster.slots.ranges import is_node_id
 
 _READS_ALL: Final = int(NodeFlags.EXTENSIONS_SUPPORTED)

@@ -11,15 +11,15 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from cluster.acl.passwords import hash_password, is_salted, matches
+from cluster.base.settings import encode_text
 from cluster.gossip.transport.member_keys import KEYS_MAX
 from cluster.node.clients.accepting import refusal_for_remote
 from cluster.node.tls.login import certificate_names, named_user
-from cluster.settings import encode_text
+from cluster.store.acl.passwords import hash_password, is_salted, matches
 
 if TYPE_CHECKING:
-    from cluster.acl.users import User
     from cluster.node.server import Server
+    from cluster.store.acl.users import User
 
 
 class AclAdministrators:

@@ -1,4 +1,4 @@
-"""Connects the bootstrap engine (cluster/bootstrap/) with the bus, the resolver, the log and CLUSTER INFO.
+"""Connects the bootstrap engine (cluster/extensions/bootstrap/) with the bus, the resolver, the log and CLUSTER INFO.
 
 Each DNS lookup runs in a thread that does not delay shutdown. A name has one lookup at a time, and at most LOOKUPS_MAX
 run together. So a resolver that hangs costs a fixed number of threads.
@@ -11,23 +11,23 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster.bootstrap.discovery import MODULE_ID
-from cluster.bootstrap.engine import LOG_MS, BootstrapEngine
-from cluster.bootstrap.node_info import Stage
-from cluster.bootstrap.zones import EvenZones
-from cluster.durability.bootstrap import OwnShard
+from cluster.base.machine import MACHINE
+from cluster.base.net.hosts import without_colons
+from cluster.base.resp.info_text import info_line
+from cluster.extensions.bootstrap.discovery import MODULE_ID
+from cluster.extensions.bootstrap.engine import LOG_MS, BootstrapEngine
+from cluster.extensions.bootstrap.node_info import Stage
+from cluster.extensions.bootstrap.zones import EvenZones
+from cluster.extensions.durability.bootstrap import OwnShard
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.transport.sockets import host_bytes
 from cluster.gossip.wire.messages import Message, MessageType, Module
-from cluster.machine import MACHINE
-from cluster.net.hosts import without_colons
 from cluster.node.metrics.readiness import unmet_condition
 from cluster.node.threads import only_in_thread
-from cluster.resp.info_text import info_line
 
 if TYPE_CHECKING:
-    from cluster.durability.engine import Durability
+    from cluster.extensions.durability.engine import Durability
     from cluster.gossip.nodes import Link, Node
     from cluster.node.server import Server
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING, Final
 
-from cluster.keyspace.expiry_policy import ExpiryPolicy
 from cluster.node.execution.checks import disk_error
 from cluster.node.metrics.readiness import unmet_condition
+from cluster.store.keyspace.expiry_policy import ExpiryPolicy
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, final
 
-from cluster import clock
-from cluster.keyspace.effects import FileOnly
-from cluster.keyspace.reclaim import RECLAIMER
-from cluster.native import kernel
+from cluster.base import clock
+from cluster.base.native import kernel
+from cluster.store.keyspace.effects import FileOnly
+from cluster.store.keyspace.reclaim import RECLAIMER
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

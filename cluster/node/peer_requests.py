@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import trio
 
-from cluster import clock
-from cluster.errors import reason_of
+from cluster.base import clock
+from cluster.base.errors import reason_of
+from cluster.base.settings import encode_text
 from cluster.node.replication.peer_commands import PeerConnection, Reply
-from cluster.settings import encode_text
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node

@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
 
-from cluster.machine import MACHINE
-from cluster.unexpected_exceptions import attempt
+from cluster.base.machine import MACHINE
+from cluster.base.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.clients.reactor import Reactor

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from cluster import clock
+from cluster.base import clock
 
 CATCH_UP_WEIGHT: Final = 8
 """Work that is behind runs this many times as long as the clients have run since its last slice."""

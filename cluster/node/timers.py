@@ -2,7 +2,7 @@
 
 The 100 ms housekeeping is too coarse for time-outs of blocked clients, the end of a pause, and delays of a full sync.
 A cancelled timer drops its callback at once, and leaves the heap soon. So clients that are served long before their
-time-out do not fill the heap. Units: monotonic ms (the clock of :mod:`cluster.clock`).
+time-out do not fill the heap. Units: monotonic ms (the clock of :mod:`cluster.base.clock`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Callable
 import attrs
 import trio
 
-from cluster import clock
+from cluster.base import clock
 from cluster.node.clients.time_slices import TimeSlices
 
 _CANCELLED_MAX = 64

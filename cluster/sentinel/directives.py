@@ -15,16 +15,16 @@ import os
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from cluster.errors import ConfigError
-from cluster.net.hosts import is_announceable
-from cluster.resp.quoting import quote
+from cluster.base.errors import ConfigError
+from cluster.base.net.hosts import is_announceable
+from cluster.base.resp.quoting import quote
+from cluster.base.settings import encode_text
 from cluster.sentinel import instances
 from cluster.sentinel.context import AddressError, Context
 from cluster.sentinel.effects import Level
 from cluster.sentinel.instances import Duplicate
 from cluster.sentinel.numbers import leading_integer
 from cluster.sentinel.state import ID_LENGTH, Address, Master, SentinelState, Timings
-from cluster.settings import encode_text
 
 _NO_SUCH_MASTER: Final = "No such master with specified name."
 _BAD_TIME: Final = "negative or zero time parameter."

@@ -15,6 +15,7 @@ from __future__ import annotations
 import random
 from typing import Final
 
+from cluster.base.settings import decode_text, encode_text
 from cluster.sentinel import (
     election,
     failover,
@@ -40,7 +41,6 @@ from cluster.sentinel.state import (
     SentinelState,
     master_of,
 )
-from cluster.settings import decode_text, encode_text
 
 _ACCEPTABLE: tuple[bytes, ...] = (b"PONG", b"LOADING", b"MASTERDOWN")
 """Beginnings of the answers to PING that show an instance as available."""

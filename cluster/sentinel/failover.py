@@ -12,11 +12,11 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.gossip.extensions.persistence_levels import SAVES_AT_STOP
-from cluster.replication.history import Order, compare
 from cluster.sentinel import election, health, instances, links
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Crash, Level, LogDelay, RequestKind
 from cluster.sentinel.state import DataInstance, FailoverState, Flag, Master, Replica
+from cluster.store.replication.history import Order, compare
 
 NEWS_WAIT_MS: Final = 100
 """The longest time for which the choice of a replica waits for the replicas' answers to INFO."""

@@ -6,9 +6,9 @@ at least ``quorum`` Sentinels report it as down.
 With ``crash-timeout``, a master whose port refuses connections is down after that shorter time. A firewall also refuses
 connections, so more evidence is required. The master must first have closed the Pub/Sub connection cleanly, which its
 kernel does after a crash because that connection has no unread data. The replicas must have lost the master too, and
-one that can be promoted must have proof that it has every acknowledged write (replication/whole_stream.py), because the
-master may return with its files. If the master has no persistence, the replica need only have been in sync. The rule is
-off by default, because a restart looks like a crash.
+one that can be promoted must have proof that it has every acknowledged write (store/replication/whole_stream.py),
+because the master may return with its files. If the master has no persistence, the replica need only have been in sync.
+The rule is off by default, because a restart looks like a crash.
 
 While this process is stopped, it cannot receive answers. So that time does not count as time without an answer. After a
 long stall, or a jump of the clock, the Sentinel does not act for a while (TILT).
@@ -20,14 +20,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import role_gate
+from cluster.base import role_gate
+from cluster.base.role_gate import Change, Facts
+from cluster.base.settings import decode_text
 from cluster.gossip.extensions.persistence_levels import SAVES_NOTHING, persists_as_well
-from cluster.role_gate import Change, Facts
 from cluster.sentinel import links
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Level, RequestKind
 from cluster.sentinel.state import FailoverState, Flag, Instance, Link, Master, OtherSentinel, Replica
-from cluster.settings import decode_text
 
 TICK_MS: Final = 100
 """The longest time between two ticks of a running process."""

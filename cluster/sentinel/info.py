@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.base.resp.info_text import parse_info
+from cluster.base.settings import decode_text
 from cluster.gossip.extensions.persistence_levels import SAVES_NOTHING
-from cluster.replication.history import parse_history
-from cluster.resp.info_text import parse_info
 from cluster.sentinel import failover, identities, instances, links
 from cluster.sentinel.context import AddressError, Context
 from cluster.sentinel.effects import Level
@@ -26,7 +26,7 @@ from cluster.sentinel.state import (
     Replica,
     master_of,
 )
-from cluster.settings import decode_text
+from cluster.store.replication.history import parse_history
 
 _WAIT_FOR_NEWS_PERIODS: Final = 4
 """The number of publish periods to wait before a replica that reports itself as master is made a replica again.

@@ -11,7 +11,6 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.gossip.extensions.persistence_levels import UNKNOWN
-from cluster.replication import whole_stream
 from cluster.sentinel import hello_message
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Close, Open, Request, RequestKind, Send
@@ -29,6 +28,7 @@ from cluster.sentinel.state import (
     master_of,
     renamed,
 )
+from cluster.store.replication import whole_stream
 
 PENDING_MAX: Final = 100
 """The number of unanswered commands per owner of a link at which no more periodic commands are sent."""

@@ -17,16 +17,16 @@ from typing import Final
 
 import attrs
 
-from cluster.errors import CommandError
-from cluster.keyspace.glob import matches
-from cluster.keyspace.strings import parse_int64
-from cluster.net.hosts import is_announceable
+from cluster.base.errors import CommandError
+from cluster.base.net.hosts import is_announceable
+from cluster.base.settings import encode_text
 from cluster.sentinel import election, failover, instances
 from cluster.sentinel.context import AddressError, Context
 from cluster.sentinel.directives import is_executable
 from cluster.sentinel.effects import Level
 from cluster.sentinel.state import Flag, Master, SentinelState, Timings
-from cluster.settings import encode_text
+from cluster.store.keyspace.glob import matches
+from cluster.store.keyspace.strings import parse_int64
 
 _SCRIPTS_DENIED: Final = (
     b"ERR Reconfiguration of scripts path is denied for security reasons. Check the deny-scripts-reconfig "

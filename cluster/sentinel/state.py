@@ -18,7 +18,7 @@ from typing import Final
 import attrs
 
 from cluster.gossip.extensions.persistence_levels import UNKNOWN
-from cluster.replication.history import ReplicationHistory
+from cluster.store.replication.history import ReplicationHistory
 
 ID_LENGTH: Final = 40
 DEFAULT_PRIORITY: Final = 100

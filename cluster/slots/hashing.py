@@ -7,14 +7,14 @@ by slot.
 
 See the Redis Cluster specification, "Key distribution model" and "Hash tags" (keyHashSlot in cluster.c, crc16.c).
 
-The CRC is CRC16-XMODEM (polynomial 0x1021, initial value 0). The computation is in cluster/native/, because every
+The CRC is CRC16-XMODEM (polynomial 0x1021, initial value 0). The computation is in cluster/base/native/, because every
 command needs it: ``binascii.crc_hqx`` in the Python build, and C in the compiled one. The tests compare it with crcmod
 and with a bit-by-bit version.
 """
 
 from typing import Final
 
-from cluster.native import kernel
+from cluster.base.native import kernel
 
 SLOT_COUNT: Final = 16384
 

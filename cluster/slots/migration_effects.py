@@ -44,7 +44,7 @@ KEYS_LOST: Final = b"KEYS-LOST"
 UNKNOWN: Final = b"UNKNOWN"
 """The target's shard lacks the keys of this attempt, and will never take the slots in it."""
 CHUNKS: Final = b"CHUNKS"
-"""With its reply to ESTABLISH, the target offers to take the snapshot in chunks (persistence/chunks.py)."""
+"""With its reply to ESTABLISH, the target offers to take the snapshot in chunks (store/persistence/chunks.py)."""
 ABORT: Final = b"ABORT"
 """The sender gives up. The next word is the cause."""
 _MESSAGES: Final = (SNAPSHOT_EOF, REQUEST_PAUSE, PAUSED, REQUEST_FAILOVER, FAILOVER_GRANTED, DONE, UNKNOWN, CHUNKS)

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.migration_context import Size
 from cluster.slots.ranges import NODE_ID_LENGTH, SlotRange, is_node_id, ranges_to_bits

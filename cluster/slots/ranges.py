@@ -16,7 +16,7 @@ import enum
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from cluster.native.kernel import range_edges
+from cluster.base.native.kernel import range_edges
 from cluster.slots.hashing import SLOT_COUNT
 
 BITMAP_BYTES = SLOT_COUNT // 8

@@ -19,7 +19,7 @@ import functools
 from collections.abc import Iterable
 from typing import Final, Protocol, TypeVar
 
-from cluster.errors import CROSSSLOT, TRYAGAIN
+from cluster.base.errors import CROSSSLOT, TRYAGAIN
 from cluster.slots.hashing import SLOT_COUNT, key_slot, through_hash_tag
 
 NO_SLOT: Final = -1

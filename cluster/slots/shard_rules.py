@@ -1,7 +1,7 @@
 """The kind of a shard: ordinary or durable.
 
 Callers read ``is_durable``. Two of its consequences have names of their own, because many callers outside
-cluster/durability/ rest on them.
+cluster/extensions/durability/ rest on them.
 """
 
 from typing import Final, NamedTuple

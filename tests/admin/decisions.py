@@ -26,7 +26,7 @@ from cluster.admin.address import Address
 from cluster.admin.command_line import parse
 from cluster.admin.commands import RUNNERS
 from cluster.admin.connection import ErrorReply
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
 from cluster.slots.ranges import compress
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import person_at

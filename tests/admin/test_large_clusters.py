@@ -23,8 +23,8 @@ from cluster.admin.open_files import raise_open_files_limit
 from cluster.admin.watch import live_poller
 from cluster.admin.watch.live_model import LiveModel, Report
 from cluster.admin.watch.live_text import node_table, slot_map
-from cluster.history.events import Event, EventKind, Party
-from cluster.resp.replies import ReplyReader
+from cluster.base.resp.replies import ReplyReader
+from cluster.extensions.history.events import Event, EventKind, Party
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import FakeUser, person_at
 from tests.support.costs import counted_calls

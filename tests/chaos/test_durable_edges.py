@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.persistence.snapshot import SAVED_POSITION_FIELD
+from cluster.store.persistence.snapshot import SAVED_POSITION_FIELD
 from tests.chaos.test_durable_shards import assert_held, assert_silent, stopped
 from tests.support.durable import DurableCluster
 from tests.support.relay import Relay

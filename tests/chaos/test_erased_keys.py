@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.recovery.safety_snapshots import State, from_description
+from cluster.store.recovery.safety_snapshots import State, from_description
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.servers import OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually

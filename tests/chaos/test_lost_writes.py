@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.node.replication import lost_writes
-from cluster.recovery.lost_writes_file import PREFIX, parse
+from cluster.store.recovery.lost_writes_file import PREFIX, parse
 from hashslot import Cluster
 from tests.support.history import assert_failover
 from tests.support.replication import in_sync

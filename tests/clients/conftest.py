@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 import hashslot
-from cluster.compat.table import COMPAT_MODES
+from cluster.base.compat.table import COMPAT_MODES
 
 
 @pytest.fixture(autouse=True)

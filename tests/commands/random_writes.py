@@ -11,10 +11,10 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, Final
 
-from cluster.compat.table import COMPAT_MODES
-from cluster.persistence.dump_payload import checksum
-from cluster.sessions.documentation import docs_of
-from cluster.sessions.registry import Command, CommandTable
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.store.persistence.dump_payload import checksum
+from cluster.store.sessions.documentation import docs_of
+from cluster.store.sessions.registry import Command, CommandTable
 from tests.write_failures.cases import DATA, WRITES
 from tests.write_failures.nodes import requests_of
 

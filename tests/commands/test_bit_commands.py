@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.errors import NOT_AN_INTEGER, SYNTAX, WRONGTYPE
+from cluster.base.errors import NOT_AN_INTEGER, SYNTAX, WRONGTYPE
 from tests.support.sessions import HarnessClient, ServerHarness
 
 

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 import pytest
 
-from cluster import clock
-from cluster.errors import CommandError
+from cluster.base import clock
+from cluster.base.errors import CommandError
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import ClusterState, new_state
-from cluster.sessions import blocking
 from cluster.slots.hashing import key_slot
+from cluster.store.sessions import blocking
 from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 

@@ -6,9 +6,9 @@ import struct
 
 import pytest
 
-from cluster.native.rdb_strings import encode_string
-from cluster.persistence.chunks import CHUNK_BYTES_MAX, chunk_command
+from cluster.base.native.rdb_strings import encode_string
 from cluster.slots.hashing import SLOT_COUNT, key_slot
+from cluster.store.persistence.chunks import CHUNK_BYTES_MAX, chunk_command
 from tests.support.every_type import FAR_MS
 from tests.support.sessions import HarnessClient, ServerHarness
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.compat.table import COMPAT_MODES, VALKEY_9_1
+from cluster.base.compat.table import COMPAT_MODES, VALKEY_9_1
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually

@@ -7,12 +7,12 @@ from typing import Any
 import hiredis
 import pytest
 
+from cluster.base.compat.table import COMPAT_MODES, REDIS_7_0
+from cluster.base.resp.encode import RESP2, RESP3
 from cluster.commands.management.cluster_reports import Reporter, info_lines, links
-from cluster.compat.table import COMPAT_MODES, REDIS_7_0
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
 from cluster.gossip.state import ClusterState, new_state
 from cluster.gossip.wire.messages import MessageType
-from cluster.resp.encode import RESP2, RESP3
 from cluster.slots.routing import EndpointType
 
 ME, OTHER, REPLICA = "a" * 40, "b" * 40, "c" * 40

@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster.base.errors import CommandError
 from cluster.commands.management.cluster_setslot import cluster_setslot
-from cluster.errors import CommandError
 from tests.support.engines import EngineHarness, node_id
 
 

@@ -17,8 +17,8 @@ from pathlib import Path
 
 import pytest
 
-import cluster.sessions.registry
-from cluster.keyspace.reclaim import RECLAIMER
+import cluster.store.sessions.registry
+from cluster.store.keyspace.reclaim import RECLAIMER
 from tests.support.costs import allocated_bytes, counted_calls
 from tests.support.sessions import HarnessClient, ServerHarness
 
@@ -376,7 +376,7 @@ def test_no_cost_grows_that_does_not_grow_in_redis(
 
 def test_every_command_with_a_value_is_counted() -> None:
     """Each command is in the requests above, or its documented cost grows."""
-    path = Path(cluster.sessions.registry.__file__).parent / "command_docs.json"
+    path = Path(cluster.store.sessions.registry.__file__).parent / "command_docs.json"
     names = set()
     for name, docs in json.loads(path.read_bytes()):
         if docs["group"] in _GROUPS:

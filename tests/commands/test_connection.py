@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from cluster.base.resp.encode import RESP2, RESP3
 from cluster.gossip.state import new_state
-from cluster.resp.encode import RESP2, RESP3
 from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
 
@@ -199,7 +199,7 @@ def test_passwords_are_compared_in_constant_time(monkeypatch: pytest.MonkeyPatch
         seen.append((len(left), len(right)))
         return False
 
-    monkeypatch.setattr("cluster.acl.passwords.compare_digest", compare)
+    monkeypatch.setattr("cluster.store.acl.passwords.compare_digest", compare)
 
     assert locked.server.acl.authenticate(b"default", PASSWORD.encode()) is None
     assert locked.server.acl.authenticate(b"default", b"") is None

@@ -7,10 +7,10 @@ from hashlib import sha1
 
 import pytest
 
-from cluster.keyspace.digest import EMPTY_DIGEST
-from cluster.keyspace.keyspace import Keyspace
-from cluster.keyspace.values import mix_value
 from cluster.node.process.shutdown import restart_arguments
+from cluster.store.keyspace.digest import EMPTY_DIGEST
+from cluster.store.keyspace.keyspace import Keyspace
+from cluster.store.keyspace.values import mix_value
 from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness
 from tests.support.waiting import eventually

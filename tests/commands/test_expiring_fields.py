@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from cluster.keyspace.expiry import Left, expire_due, is_due_before
-from cluster.keyspace.expiry_policy import ExpiryPolicy
-from cluster.keyspace.field_expiry import FIELDS_AT_ONCE, expiring_hashes, has_expiring_fields
+from cluster.store.keyspace.expiry import Left, expire_due, is_due_before
+from cluster.store.keyspace.expiry_policy import ExpiryPolicy
+from cluster.store.keyspace.field_expiry import FIELDS_AT_ONCE, expiring_hashes, has_expiring_fields
 from tests.support.fake_clock import FakeClock
 from tests.support.servers import parse_info
 from tests.support.sessions import HarnessClient, ServerHarness

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import NOT_A_FLOAT, NOT_AN_INTEGER, OVERFLOW, SYNTAX, WRONGTYPE
+from cluster.base.errors import NOT_A_FLOAT, NOT_AN_INTEGER, OVERFLOW, SYNTAX, WRONGTYPE
 from tests.support.sessions import HarnessClient, ServerHarness
 
 pytestmark = pytest.mark.usefixtures("each_build")

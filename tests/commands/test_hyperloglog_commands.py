@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import WRONGTYPE
+from cluster.base.errors import WRONGTYPE
 from tests.support.sessions import HarnessClient
 
 NOT_ONE = b"-WRONGTYPE Key is not a valid HyperLogLog string value.\r\n"

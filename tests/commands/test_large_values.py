@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.errors import BUSYKEY, SYNTAX
+from cluster.base.settings import Settings
 from cluster.commands.large_values import IN_ONE_PIECE, OUT_OF_ORDER, is_large, steps
-from cluster.errors import BUSYKEY, SYNTAX
-from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.lists import ListValue
-from cluster.keyspace.sets import SetValue
-from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.settings import Settings
+from cluster.store.keyspace.hashes import HashValue
+from cluster.store.keyspace.lists import ListValue
+from cluster.store.keyspace.sets import SetValue
+from cluster.store.keyspace.sorted_sets import SortedSetValue
 from tests.support.sessions import ServerHarness
 
 NAMES = [b"f%d" % number for number in range(600)]

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from cluster import clock
-from cluster.keyspace.producers import PRODUCERS_GROUP
+from cluster.base import clock
+from cluster.store.keyspace.producers import PRODUCERS_GROUP
 from tests.commands.test_stream_commands import NOW_MS, told, waiting
 from tests.support.sessions import HarnessClient, ServerHarness
 

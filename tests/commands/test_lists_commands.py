@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.keyspace.lists import ListValue
-from cluster.keyspace.packed import MOST_BYTES
-from cluster.native.table import PackedValue
+from cluster.base.native.table import PackedValue
+from cluster.store.keyspace.lists import ListValue
+from cluster.store.keyspace.packed import MOST_BYTES
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode

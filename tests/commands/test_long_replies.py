@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
+from cluster.base.resp.long_replies import BATCH
+from cluster.base.resp.replies import ReplyReader
 from cluster.commands import geo, sort, sorted_runs, sorted_set_ranges
-from cluster.keyspace import sets
-from cluster.resp.long_replies import BATCH
-from cluster.resp.replies import ReplyReader
-from cluster.sessions import scanning
+from cluster.store.keyspace import sets
+from cluster.store.sessions import scanning
 from tests.support.costs import allocated_bytes
 from tests.support.sessions import HarnessClient, ServerHarness
 

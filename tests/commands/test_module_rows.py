@@ -10,10 +10,10 @@ from collections.abc import Callable
 
 import pytest
 
+from cluster.base.compat.table import COMPAT_MODES, REDIS_8_0, VALKEY_9_1
 from cluster.commands import modules
-from cluster.compat.table import COMPAT_MODES, REDIS_8_0, VALKEY_9_1
-from cluster.search import permissions
-from cluster.sessions.registry import load_command_table, module_commands
+from cluster.extensions.search import permissions
+from cluster.store.sessions.registry import load_command_table, module_commands
 from tests.support.pages import REPOSITORY
 from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import decode
@@ -119,8 +119,8 @@ def test_a_node_that_uses_neither_imports_neither() -> None:
 
     assert "cluster.commands.modules" in imported
     late = (
-        "cluster.documents",
-        "cluster.search",
+        "cluster.extensions.documents",
+        "cluster.extensions.search",
         "msgspec",
         "jsonpath",
         "snowball",

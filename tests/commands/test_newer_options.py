@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from cluster.keyspace.reclaim import RECLAIMER
-from cluster.sessions.key_positions import keys_of
+from cluster.store.keyspace.reclaim import RECLAIMER
+from cluster.store.sessions.key_positions import keys_of
 from tests.support.servers import OurNode
 from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.waiting import eventually

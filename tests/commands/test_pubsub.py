@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.sessions.channels import ChannelKind, ChannelTable
 from cluster.slots.hashing import key_slot
+from cluster.store.sessions.channels import ChannelKind, ChannelTable
 from tests.support.costs import counted_calls
 from tests.support.examples import examples
 from tests.support.sessions import ServerHarness

@@ -14,9 +14,9 @@ from typing import Any, Final
 
 import pytest
 
-from cluster.compat.table import COMPAT_MODES
-from cluster.persistence.aof_base_writer import write_commands
-from cluster.persistence.snapshot import SnapshotOptions, write_snapshot
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.store.persistence.aof_base_writer import write_commands
+from cluster.store.persistence.snapshot import SnapshotOptions, write_snapshot
 from tests.commands.random_writes import PREPARATION, RandomWrites
 from tests.support.examples import scaled
 from tests.support.fake_clock import FakeClock

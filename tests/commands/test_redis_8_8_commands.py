@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
-from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8, flatten, own_records
-from cluster.sessions.registry import load_command_table
+from cluster.base.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.store.sessions.records import BACKPORTED_FROM_REDIS_8_8, flatten, own_records
+from cluster.store.sessions.registry import load_command_table
 from tests.support.servers import OurNode
 from tests.support.sessions import HarnessClient
 from tests.support.wire import encode

@@ -7,8 +7,8 @@ from typing import Final
 
 import pytest
 
-from cluster.persistence.aof_base_writer import write_commands
-from cluster.persistence.snapshot import SnapshotOptions
+from cluster.store.persistence.aof_base_writer import write_commands
+from cluster.store.persistence.snapshot import SnapshotOptions
 from tests.support.fake_clock import FakeClock
 from tests.support.replay import LaggingReplica, Recording, complete_state
 from tests.support.sessions import HarnessClient, ServerHarness

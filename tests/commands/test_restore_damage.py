@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster.native.listpack_entries import encode_listpack
-from cluster.persistence.dump_payload import checksum
-from tests.persistence.compact_samples import stored, stream
+from cluster.base.native.listpack_entries import encode_listpack
+from cluster.store.persistence.dump_payload import checksum
+from tests.store.persistence.compact_samples import stored, stream
 from tests.support.servers import OurNode
 from tests.support.sessions import HarnessClient
 from tests.support.wire import ReplyError

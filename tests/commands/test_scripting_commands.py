@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import NOREPLICAS, READONLY
+from cluster.base.errors import NOREPLICAS, READONLY
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import new_state
 from cluster.slots.hashing import key_slot

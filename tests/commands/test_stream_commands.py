@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from cluster import clock
+from cluster.base import clock
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import ClusterState, new_state
 from cluster.slots.hashing import key_slot

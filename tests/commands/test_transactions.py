@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.keyspace.database import Database
+from cluster.store.keyspace.database import Database
 from tests.support.replay import units_of
 from tests.support.sessions import HarnessClient, ServerHarness
 

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from cluster.base.errors import CommandError, RdbError
 from cluster.commands.vector_filters import EXPRESSION_BYTES_MAX, Filter
-from cluster.errors import CommandError, RdbError
-from cluster.keyspace.vector_sets import DIMENSIONS_MAX, Quantization, Shape, VectorSetValue, project
-from cluster.persistence.dump_payload import dump, restore
+from cluster.store.keyspace.vector_sets import DIMENSIONS_MAX, Quantization, Shape, VectorSetValue, project
+from cluster.store.persistence.dump_payload import dump, restore
 from tests.support.sessions import HarnessClient
 from tests.support.wire import decode
 

@@ -12,11 +12,11 @@ from collections.abc import Iterable
 
 import pytest
 
-from cluster.compat.table import COMPAT_MODES, REDIS_7_0, REDIS_8_0
+from cluster.base.compat.table import COMPAT_MODES, REDIS_7_0, REDIS_8_0
 from cluster.node.sentinel.command_table import sentinel_records
-from cluster.sessions.documentation import docs_of
-from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8, flatten, own_records
-from cluster.sessions.registry import Command, load_command_table, module_commands
+from cluster.store.sessions.documentation import docs_of
+from cluster.store.sessions.records import BACKPORTED_FROM_REDIS_8_8, flatten, own_records
+from cluster.store.sessions.registry import Command, load_command_table, module_commands
 from tests.support.pages import REPOSITORY, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "commands.md"

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import re
 
-from cluster.compat.families import Family
-from cluster.compat.table import COMPAT_MODES
+from cluster.base.compat.families import Family
+from cluster.base.compat.table import COMPAT_MODES
 from tests.support.pages import REPOSITORY, cells, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "compatibility-table.md"
-TABLE = REPOSITORY / "cluster" / "compat" / "table.py"
+TABLE = REPOSITORY / "cluster" / "base" / "compat" / "table.py"
 
 LISTED = {
     "server_name", "version", "redis_version", "has_valkey_words", "has_valkey_defaults", "family", "has_ifeq",

@@ -14,9 +14,9 @@ from collections.abc import Iterable, Iterator
 import attrs
 import pytest
 
-from cluster.compat.table import COMPAT_MODES
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.base.settings import Settings
 from cluster.node.config.directives import LATER_NAMES, TABLE, Directive, Effect, Flag
-from cluster.settings import Settings
 from tests.support.pages import REPOSITORY, cells, title_of, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "directives.md"
@@ -37,7 +37,7 @@ def fields_by_heading() -> Iterator[tuple[str, list[tuple[str, str]]]]:
     """Return (heading, [(field, meaning)]) in the order of the source."""
     heading, open_field = "", ""
     fields: list[tuple[str, str]] = []
-    for line in (REPOSITORY / "cluster" / "settings.py").read_text().splitlines():
+    for line in (REPOSITORY / "cluster" / "base" / "settings.py").read_text().splitlines():
         if match := re.fullmatch(r"    # --- (.*)", line):
             if heading:
                 yield heading, fields
@@ -99,9 +99,12 @@ def updated(document: str) -> str:
 @functools.cache
 def words_of_the_server() -> set[str]:
     """Return the words of all modules but the two that declare the directives, and the fields that Settings reads."""
-    table = {REPOSITORY / "cluster" / "settings.py", REPOSITORY / "cluster" / "node" / "config" / "directives.py"}
+    table = {
+        REPOSITORY / "cluster" / "base" / "settings.py",
+        REPOSITORY / "cluster" / "node" / "config" / "directives.py",
+    }
     sources = [path.read_text() for path in (REPOSITORY / "cluster").rglob("*.py") if path not in table]
-    sources += re.findall(r"self\.\w+", (REPOSITORY / "cluster" / "settings.py").read_text())
+    sources += re.findall(r"self\.\w+", (REPOSITORY / "cluster" / "base" / "settings.py").read_text())
     return {word for source in sources for word in re.findall(r"\w+", source)}
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.effects import (
     DeleteKeysInSlots,

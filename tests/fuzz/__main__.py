@@ -16,7 +16,7 @@ from mmap import mmap
 import attrs
 
 import cluster
-from cluster.native.kernel import IS_COMPILED
+from cluster.base.native.kernel import IS_COMPILED
 from tests.fuzz.campaign import TRIED_BYTES, Outcome, failure_of, limits
 from tests.fuzz.processes import run_apart
 from tests.fuzz.target import Target

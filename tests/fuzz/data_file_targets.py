@@ -11,22 +11,22 @@ from zlib import crc32
 
 import attrs
 
-from cluster.errors import RdbError
-from cluster.keyspace import packed
-from cluster.native import lzf
-from cluster.native.listpack_entries import encode_listpack
-from cluster.native.rdb_strings import encode_length
-from cluster.persistence import aof_reader, rdb_values
-from cluster.persistence.aof_manifest import ManifestError, parse_manifest
-from cluster.persistence.chunks import chunk_command, read_chunk
-from cluster.persistence.collection_types import encode_value
-from cluster.persistence.dump_payload import restore
-from cluster.persistence.rdb_entries import EntryParser
-from cluster.persistence.rdb_format import RdbType
-from cluster.persistence.rdb_reader import LoadPolicy, Progress, RdbParser, RdbSink
+from cluster.base.errors import RdbError
+from cluster.base.native import lzf
+from cluster.base.native.listpack_entries import encode_listpack
+from cluster.base.native.rdb_strings import encode_length
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.store.keyspace import packed
+from cluster.store.persistence import aof_reader, rdb_values
+from cluster.store.persistence.aof_manifest import ManifestError, parse_manifest
+from cluster.store.persistence.chunks import chunk_command, read_chunk
+from cluster.store.persistence.collection_types import encode_value
+from cluster.store.persistence.dump_payload import restore
+from cluster.store.persistence.rdb_entries import EntryParser
+from cluster.store.persistence.rdb_format import RdbType
+from cluster.store.persistence.rdb_reader import LoadPolicy, Progress, RdbParser, RdbSink
 from tests.fuzz.target import MANY, Target, halves
-from tests.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
+from tests.store.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
 
 # Snapshots ------------------------------------------------------------------------------------------------------------
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import contextlib
 import json
 
-from cluster.documents import cbor, stored, text
-from cluster.documents.paths import Path
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
+from cluster.extensions.documents import cbor, stored, text
+from cluster.extensions.documents.paths import Path
 from tests.fuzz.target import MANY, Target
 
 _TREE = {"a": [1, 2.5, "xy", None, {"a": True, "b": "(x+)+$"}], "b": {"a": [], "c": "xxy"}}

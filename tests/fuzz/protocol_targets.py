@@ -9,7 +9,9 @@ from zlib import crc32
 import attrs
 import hiredis
 
-from cluster.errors import BusError
+from cluster.base.errors import BusError
+from cluster.base.resp.parser import BIG_BULK_BYTES, FastParser, ParserLimits, RequestParser
+from cluster.base.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.transport.token_handshake import (
     EXTENDED,
@@ -22,8 +24,6 @@ from cluster.gossip.transport.token_handshake import (
 )
 from cluster.gossip.wire import codec
 from cluster.gossip.wire import messages as bus
-from cluster.resp.parser import BIG_BULK_BYTES, FastParser, ParserLimits, RequestParser
-from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 from tests.fuzz.target import MANY, Target, halves
 
 # Requests -------------------------------------------------------------------------------------------------------------

@@ -9,16 +9,16 @@ from typing import Any
 
 import msgspec
 
-from cluster.errors import CommandError
-from cluster.resp.encode import RESP2
-from cluster.search.expressions import compile_expression
-from cluster.search.index import Index
-from cluster.search.pacing import finished
-from cluster.search.parts import Budget, Part
-from cluster.search.requests import encode_value
-from cluster.search.result_commands import parse_request
-from cluster.search.schema import parse_definition
-from cluster.search.values import Row
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import RESP2
+from cluster.extensions.search.expressions import compile_expression
+from cluster.extensions.search.index import Index
+from cluster.extensions.search.pacing import finished
+from cluster.extensions.search.parts import Budget, Part
+from cluster.extensions.search.requests import encode_value
+from cluster.extensions.search.result_commands import parse_request
+from cluster.extensions.search.schema import parse_definition
+from cluster.extensions.search.values import Row
 from tests.fuzz.target import MANY, Target
 from tests.support.sessions import ServerHarness
 

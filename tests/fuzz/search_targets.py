@@ -5,11 +5,11 @@ from __future__ import annotations
 import contextlib
 from zlib import crc32
 
-from cluster.errors import CommandError
-from cluster.search.index import Index
-from cluster.search.pacing import finished
-from cluster.search.query import Options, parse_query
-from cluster.search.schema import parse_definition
+from cluster.base.errors import CommandError
+from cluster.extensions.search.index import Index
+from cluster.extensions.search.pacing import finished
+from cluster.extensions.search.query import Options, parse_query
+from cluster.extensions.search.schema import parse_definition
 from tests.fuzz.target import MANY, Target
 
 _SCHEMA = (

@@ -6,10 +6,8 @@ import random
 import re
 from typing import Any, Final
 
-from cluster.acl.access import AccessControl
-from cluster.acl.errors import DefinitionError
-from cluster.acl.file import parse_users, users_text
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
+from cluster.base.settings import Settings, decode_text, encode_text
 from cluster.gossip.nodes_conf import parser, serializer
 from cluster.node.config import file as config_file
 from cluster.node.config.directives import BY_NAME, Directive
@@ -19,9 +17,11 @@ from cluster.node.monitoring.log import Log
 from cluster.sentinel import directives as sentinel
 from cluster.sentinel.context import Context
 from cluster.sentinel.state import SentinelState
-from cluster.sessions.key_positions import key_positions_or_none
-from cluster.sessions.registry import read_records
-from cluster.settings import Settings, decode_text, encode_text
+from cluster.store.acl.access import AccessControl
+from cluster.store.acl.errors import DefinitionError
+from cluster.store.acl.file import parse_users, users_text
+from cluster.store.sessions.key_positions import key_positions_or_none
+from cluster.store.sessions.registry import read_records
 from tests.fuzz.target import MANY, NOW_MS, Target
 
 # Text files -----------------------------------------------------------------------------------------------------------

@@ -6,8 +6,8 @@ import contextlib
 import math
 from zlib import crc32
 
-from cluster.keyspace import hyperloglog, long_double
-from cluster.native import kernel, registers
+from cluster.base.native import kernel, registers
+from cluster.store.keyspace import hyperloglog, long_double
 from tests.fuzz.target import Target
 
 _MOST_SPARSE_BYTES = 3000

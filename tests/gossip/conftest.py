@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio.testing
 
-from cluster import clock
+from cluster.base import clock
 from tests.support.fake_clock import UNIX_START_MS
 
 

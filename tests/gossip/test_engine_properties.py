@@ -11,7 +11,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
+from cluster.base.settings import Settings
 from cluster.failover.engine import ClusterEngine
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.effects import CloseLink, Effect, OpenLink, SaveConfig, Send, StartReplication, StopReplication
@@ -35,7 +36,6 @@ from cluster.gossip.wire.messages import (
     Update,
 )
 from cluster.gossip.wire.pong_table import PongTimes
-from cluster.settings import Settings
 from cluster.simulation.checkers.records import inconsistency
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap

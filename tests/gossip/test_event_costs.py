@@ -10,6 +10,8 @@ from typing import Any
 import pytest
 
 from benchmarks.support.played_nodes import cluster_of
+from cluster.extensions.history.journal import Journal
+from cluster.extensions.history.observer import Observer
 from cluster.gossip.effects import Send
 from cluster.gossip.failure_detection.failure_detector import add_failure_report
 from cluster.gossip.nodes import Link
@@ -18,8 +20,6 @@ from cluster.gossip.transport.connection import Connection
 from cluster.gossip.transport.outbox import Outbox
 from cluster.gossip.wire.codec import encode
 from cluster.gossip.wire.messages import Gossip, MessageType
-from cluster.history.journal import Journal
-from cluster.history.observer import Observer
 from tests.support.engines import TIMEOUT_MS, UNIX_OFFSET_MS, EngineHarness, of_kind, sent
 
 SMALL, LARGE = 48, 192
@@ -33,7 +33,7 @@ def lines_of(event: Callable[[], object]) -> int:
         nonlocal count
         count += kind == "line"
         name = frame.f_globals.get("__name__", "")
-        return trace if name.startswith(("cluster.gossip", "cluster.failover", "cluster.history")) else None
+        return trace if name.startswith(("cluster.gossip", "cluster.failover", "cluster.extensions.history")) else None
 
     before = sys.gettrace()
     sys.settrace(trace)

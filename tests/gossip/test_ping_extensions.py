@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from cluster.compat.table import COMPAT_MODES
+from cluster.base.compat.table import COMPAT_MODES
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.nodes_conf.parser import parse

@@ -12,10 +12,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import hashslot
-from cluster.files import text_files
+from cluster.base.files import text_files
+from cluster.base.resp.parser import split_inline
 from cluster.node.config.command_line import parse_command_line
 from cluster.node.config.live import Config
-from cluster.resp.parser import split_inline
 from hashslot._config_files import Configuration, normalized_text
 from hashslot.access import Login, plan_access
 from hashslot.directives import as_argument, split_line, word_of

@@ -7,7 +7,7 @@ import redis
 from redis.cache import CacheConfig
 from redis.connection import CacheProxyConnection
 
-from cluster.compat.table import COMPAT_MODES, REDIS_7_0, VALKEY_9_1
+from cluster.base.compat.table import COMPAT_MODES, REDIS_7_0, VALKEY_9_1
 from tests.support.clusters import ClusterFixture
 from tests.support.waiting import eventually
 

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from cluster.acl.catalog import CATEGORIES
-from cluster.compat.table import REDIS_8_0, VALKEY_9_1
-from cluster.scripting.api import sha1_hex
-from cluster.sessions.records import BACKPORTED_FROM_REDIS_8_8
+from cluster.base.compat.table import REDIS_8_0, VALKEY_9_1
+from cluster.store.acl.catalog import CATEGORIES
+from cluster.store.scripting.api import sha1_hex
+from cluster.store.sessions.records import BACKPORTED_FROM_REDIS_8_8
 from tests.support.added_commands import added_commands
 from tests.support.differential.pair import RESP3_CONNECTION, Pair
 from tests.support.differential.servers import both_servers, release_of

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import CommandError, ConfigError
+from cluster.base.errors import CommandError, ConfigError
 from cluster.node.config.command_line import parse_command_line
 from cluster.node.config.directives import BY_NAME, LATER_NAMES, TABLE, Directive, Flag
 from cluster.node.config.live import Config

@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 import redis
 
-from cluster.native.listpack_entries import encode_listpack
-from cluster.persistence.rdb_format import RdbType
-from tests.persistence.compact_samples import stored, stream, stream_node
-from tests.persistence.rdb_samples import rdb
-from tests.persistence.test_damaged_values import ENTRIES, NODE, raw_intset, with_count
+from cluster.base.native.listpack_entries import encode_listpack
+from cluster.store.persistence.rdb_format import RdbType
+from tests.store.persistence.compact_samples import stored, stream, stream_node
+from tests.store.persistence.rdb_samples import rdb
+from tests.store.persistence.test_damaged_values import ENTRIES, NODE, raw_intset, with_count
 from tests.support.servers import OurNode, RealRedis, Server
 
 pytestmark = pytest.mark.real_redis

@@ -16,9 +16,9 @@ import pytest
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from cluster.acl.catalog import CATEGORIES
-from cluster.acl.errors import DefinitionError
-from cluster.acl.users import merge_selectors
+from cluster.store.acl.catalog import CATEGORIES
+from cluster.store.acl.errors import DefinitionError
+from cluster.store.acl.users import merge_selectors
 from tests.support.differential import acl
 from tests.support.differential.corrections import reopens_selector
 from tests.support.differential.vocabulary import Request, weighted

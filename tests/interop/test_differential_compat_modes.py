@@ -13,9 +13,9 @@ from random import Random, randrange
 import pytest
 from hypothesis import settings
 
-from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
-from cluster.sessions.key_positions import keys_of
-from cluster.sessions.registry import load_command_table
+from cluster.base.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.store.sessions.key_positions import keys_of
+from cluster.store.sessions.registry import load_command_table
 from tests.support.differential import scenario
 from tests.support.differential.grammar_pair import GrammarPair, run_step
 from tests.support.differential.pair import CONNECTIONS

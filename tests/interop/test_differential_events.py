@@ -14,8 +14,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.compat.table import REDIS_7_0
-from cluster.sessions.registry import load_command_table
+from cluster.base.compat.table import REDIS_7_0
+from cluster.store.sessions.registry import load_command_table
 from tests.support.added_commands import added_commands
 from tests.support.differential import (
     bits,

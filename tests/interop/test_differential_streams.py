@@ -13,9 +13,9 @@ import pytest
 from hypothesis import given, reject
 from hypothesis import strategies as st
 
-from cluster.persistence.dump_payload import restore
-from cluster.persistence.rdb_cursor import Cursor
-from tests.persistence.rdb_samples import every_kind_loadable
+from cluster.store.persistence.dump_payload import restore
+from cluster.store.persistence.rdb_cursor import Cursor
+from tests.store.persistence.rdb_samples import every_kind_loadable
 from tests.support.differential import keyspace, normalise, streams, transactions
 from tests.support.differential.pair import CONNECTIONS, Pair, RawReplies, Side
 from tests.support.differential.steps import Described, Step, ask

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.keyspace.long_double import add, is_number
+from cluster.store.keyspace.long_double import add, is_number
 from tests.support.servers import RealRedis
 from tests.support.wire import ReplyError
 

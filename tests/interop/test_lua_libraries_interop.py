@@ -13,7 +13,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from cluster.scripting.libraries import install
+from cluster.store.scripting.libraries import install
 from tests.support.servers import OurNode, RealRedis
 from tests.support.wire import RawConnection, ReplyError
 

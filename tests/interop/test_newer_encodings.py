@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.compat.table import REDIS_8_0, VALKEY_9_1
+from cluster.base.compat.table import REDIS_8_0, VALKEY_9_1
 from tests.support.differential.pair import Pair
 
 pytestmark = pytest.mark.newer_servers

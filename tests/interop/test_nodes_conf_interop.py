@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.nodes_conf.file import NodesConfFile
 from cluster.gossip.nodes_conf.parser import CORRUPTED, parse

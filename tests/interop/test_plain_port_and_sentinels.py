@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cluster.sessions.channels import SENTINEL_EVENTS
+from cluster.store.sessions.channels import SENTINEL_EVENTS
 from tests.support.plain_shard import PlainShard
 from tests.support.sentinels import NAME, SentinelGroup, fields_of
 from tests.support.servers import Server

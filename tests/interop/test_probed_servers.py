@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster import clock, system
+from cluster.base import clock, system
+from cluster.base.settings import Settings
 from cluster.gossip.transport.probes import Probe
-from cluster.settings import Settings
 from tests.support.certificates import shared_certificates
 from tests.support.servers import OurNode, RealRedis, RealRedis8, RealValkey9, Server
 from tests.support.waiting import eventually

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.resp.parser import FastParser, ParserLimits
+from cluster.base.resp.parser import FastParser, ParserLimits
 from tests.support.servers import OurNode, RealRedis, Server
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, encode

@@ -13,24 +13,24 @@ from typing import Any
 import pytest
 import redis
 
-from cluster.errors import RdbError
-from cluster.keyspace.keyspace import Keyspace
-from cluster.keyspace.stream_ids import make_id
-from cluster.keyspace.streams import StreamValue
-from cluster.native.listpack_entries import encode_listpack
-from cluster.native.members import ranked
-from cluster.persistence import rdb_layouts
-from cluster.persistence.crc64 import crc64
-from cluster.persistence.dump_payload import dump, restore
-from cluster.persistence.rdb_format import Opcode, RdbType
-from cluster.persistence.rdb_reader import LoadPolicy
-from cluster.persistence.saver import SnapshotScheduler
-from cluster.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file
-from cluster.persistence.stream_layout import stream_layout
-from cluster.replication.server_view import SaveInfo
-from cluster.settings import Settings
-from tests.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
-from tests.persistence.rdb_samples import every_kind_loadable, parse, shown
+from cluster.base.errors import RdbError
+from cluster.base.native.listpack_entries import encode_listpack
+from cluster.base.native.members import ranked
+from cluster.base.settings import Settings
+from cluster.store.keyspace.keyspace import Keyspace
+from cluster.store.keyspace.stream_ids import make_id
+from cluster.store.keyspace.streams import StreamValue
+from cluster.store.persistence import rdb_layouts
+from cluster.store.persistence.crc64 import crc64
+from cluster.store.persistence.dump_payload import dump, restore
+from cluster.store.persistence.rdb_format import Opcode, RdbType
+from cluster.store.persistence.rdb_reader import LoadPolicy
+from cluster.store.persistence.saver import SnapshotScheduler
+from cluster.store.persistence.snapshot import KeyspaceSink, SnapshotOptions, load_file, save_file
+from cluster.store.persistence.stream_layout import stream_layout
+from cluster.store.replication.server_view import SaveInfo
+from tests.store.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
+from tests.store.persistence.rdb_samples import every_kind_loadable, parse, shown
 from tests.support.servers import RealRedis
 from tests.support.streams import entries_of, group_of, pair, stream_of
 from tests.support.waiting import eventually

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from cluster.compat.table import REDIS_7_0
-from cluster.sessions.registry import load_command_table
+from cluster.base.compat.table import REDIS_7_0
+from cluster.store.sessions.registry import load_command_table
 from tests.support.added_commands import added_commands
 from tests.support.servers import OurNode, RealRedis, Server
 from tests.support.waiting import eventually
@@ -506,7 +506,7 @@ def test_reload_keeps_what_redis_keeps(how: list[str], keeps: bool) -> None:
 
 def test_recorded_metadata_is_that_of_the_server_here(real: RealRedis) -> None:
     """The metadata were recorded from one server. If a newer 7.0 on this machine differs, record them again."""
-    records = json.loads(Path("cluster/sessions/command_table.json").read_text())
+    records = json.loads(Path("cluster/store/sessions/command_table.json").read_text())
     assert {record[0].encode() for record in records} == {
         name for name in real.call("COMMAND", "LIST") if b"|" not in name
     }

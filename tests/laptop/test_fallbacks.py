@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster import system
+from cluster.base import system
+from cluster.base.settings import Settings
 from cluster.node.clients.listening import PausedListener, TlsListener, listen_on_tls, raise_descriptor_limit
 from cluster.node.monitoring.log import Log
-from cluster.settings import Settings
 from tests.support.ports import lease_port
 from tests.support.servers import REPOSITORY
 from tests.support.sessions import ServerHarness

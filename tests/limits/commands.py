@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.base.errors import CommandError
 from cluster.commands.streams import xadd
-from cluster.errors import CommandError
-from cluster.scripting import engine
+from cluster.store.scripting import engine
 from tests.limits.rows import MIB, error_in, refused, row
 from tests.support.sessions import ServerHarness
 

@@ -9,14 +9,14 @@ from unittest.mock import Mock, patch
 
 import pytest
 
+from cluster.base.settings import OutputBufferLimit, Settings
 from cluster.node.clients.accepting import refusal_for_too_many
 from cluster.node.durable.hooks import ShardHooks
 from cluster.node.plain.admission import Admission
 from cluster.node.plain.relay import Relay
 from cluster.node.plain.roles import Roles
 from cluster.node.timers import Timers
-from cluster.sessions.session import BlockedState
-from cluster.settings import OutputBufferLimit, Settings
+from cluster.store.sessions.session import BlockedState
 from tests.limits.rows import MIB, capped, error_in, row
 from tests.support.sessions import ServerHarness
 
@@ -47,7 +47,7 @@ def _wait_for_a_master() -> None:
     server.cluster.myself.master, server.statistics.rejected_connections = None, 0
     server.scripting.is_busy, server.shard = False, ShardHooks()
     admission = Admission(server, Mock(roles=Roles(server), closing=Mock(relays=()), refusal=lambda: None))
-    with theirs, patch("cluster.clock.monotonic_ms", return_value=0) as now:
+    with theirs, patch("cluster.base.clock.monotonic_ms", return_value=0) as now:
         ours.setblocking(False)
         admission.admit(ours, "192.0.2.7:5000")
         for now_ms, waiting in ((4000, 1), (4100, 0)):

@@ -23,7 +23,7 @@ refused_json("regular expression in a path", '["a"]', "JSON.GET", "k", f"$[?@=~'
 @row("time of the regular expressions of a JSON command")
 def _slow_expression() -> None:
     """The limit is a hundredth here, to save time."""
-    with ServerHarness() as bench, patch("cluster.documents.patterns.MATCHING_MS_MAX", 10):
+    with ServerHarness() as bench, patch("cluster.extensions.documents.patterns.MATCHING_MS_MAX", 10):
         client = bench.connect()
         client.ask("JSON.SET", "k", "$", f'["{"a" * 60}b"]')
         reply = client.ask("JSON.GET", "k", "$[?@=~'^(a|aa)+$']")
@@ -41,7 +41,7 @@ def _large_document() -> None:
     with ServerHarness() as bench:
         client = bench.connect()
         client.ask("JSON.SET", "k", "$", str([0] * 100))
-        with patch("cluster.documents.editing.DOCUMENT_BYTES_MAX", 64 * MIB // 100):
+        with patch("cluster.extensions.documents.editing.DOCUMENT_BYTES_MAX", 64 * MIB // 100):
             assert capped(lambda: client.ask("JSON.SET", "k", "$[*]", f'"{"x" * 10_000}"')) == too_large
         capped(lambda: bench.server.dispatcher.run_requests(client.session, [[b"JSON.SET", b"k", b"$", records]]))
         assert client.session.out == [too_large]

@@ -8,17 +8,17 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from cluster.errors import ConfigError, RdbError
+from cluster.base.errors import ConfigError, RdbError
+from cluster.base.native.rdb_strings import encode_length
 from cluster.gossip.nodes_conf import parser
-from cluster.native.rdb_strings import encode_length
 from cluster.node.config import file as config_file
-from cluster.persistence.aof_manifest import ManifestError, parse_manifest
-from cluster.persistence.aof_reader import AofReader, BadFormat, EndOfFile
-from cluster.persistence.chunks import CHUNK_BYTES_MAX, read_chunk
-from cluster.persistence.dump_payload import restore
-from cluster.persistence.rdb_format import RdbType
-from cluster.persistence.rdb_reader import RdbParser, RdbSink
-from cluster.persistence.rdb_values import DEFAULTS
+from cluster.store.persistence.aof_manifest import ManifestError, parse_manifest
+from cluster.store.persistence.aof_reader import AofReader, BadFormat, EndOfFile
+from cluster.store.persistence.chunks import CHUNK_BYTES_MAX, read_chunk
+from cluster.store.persistence.dump_payload import restore
+from cluster.store.persistence.rdb_format import RdbType
+from cluster.store.persistence.rdb_reader import RdbParser, RdbSink
+from cluster.store.persistence.rdb_values import DEFAULTS
 from tests.limits.rows import capped, error_in, raises, row
 from tests.node.config.config_support import loaded
 

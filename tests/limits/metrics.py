@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from unittest.mock import Mock, patch
 
-from cluster import clock
+from cluster.base import clock
 from cluster.node.metrics.answers import answer
 from cluster.node.metrics.page import Page, labels
 from cluster.node.metrics.port import MetricsPort

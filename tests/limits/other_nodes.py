@@ -13,7 +13,11 @@ from unittest.mock import Mock
 import attrs
 import pytest
 
-from cluster.errors import BusError, CommandError, ConfigError
+from cluster.base.errors import BusError, CommandError, ConfigError
+from cluster.base.resp.replies import NESTING_MAX, InvalidReply, ReplyReader
+from cluster.base.settings import Settings
+from cluster.extensions.history import events, journal
+from cluster.extensions.sharing.records import LimitError, Records
 from cluster.gossip.effects import CloseLink
 from cluster.gossip.state import new_state
 from cluster.gossip.transport.listener import BusListener
@@ -22,13 +26,9 @@ from cluster.gossip.transport.message_auth import MessageAuthenticator
 from cluster.gossip.transport.token_handshake import Outcome
 from cluster.gossip.wire.codec import MAX_PACKET_BYTES, MAX_SHORT_PACKET_BYTES, Discarded, FrameDecoder, encode
 from cluster.gossip.wire.messages import EMPTY, Message, MessageFlags, MessageType
-from cluster.history import events, journal
 from cluster.node.monitoring import event_file
 from cluster.node.sentinel.connections import REPLY_BYTES_MAX as SENTINEL_REPLY_BYTES_MAX
-from cluster.resp.replies import NESTING_MAX, InvalidReply, ReplyReader
 from cluster.sentinel.hello_message import parse as parse_hello
-from cluster.settings import Settings
-from cluster.sharing.records import LimitError, Records
 from cluster.slots.migration_engine import MigrationEngine
 from tests.limits.rows import MIB, capped, error_in, raises, row
 from tests.node.config.config_support import loaded

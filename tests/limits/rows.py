@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import HashslotError
+from cluster.base.errors import HashslotError
 from tests.support.costs import counted_calls
 from tests.support.sessions import ServerHarness
 

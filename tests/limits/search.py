@@ -10,13 +10,13 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from cluster.errors import CommandError
-from cluster.search import matching, runs
-from cluster.search.index import Index
-from cluster.search.query import parse_query
-from cluster.search.schema import parse_definition
+from cluster.base.errors import CommandError
+from cluster.extensions.search import matching, runs
+from cluster.extensions.search.index import Index
+from cluster.extensions.search.query import parse_query
+from cluster.extensions.search.schema import parse_definition
+from tests.extensions.search import test_cluster as search_cluster
 from tests.limits.rows import MIB, capped, error_in, refused, row
-from tests.search import test_cluster as search_cluster
 from tests.support.sessions import ServerHarness
 
 
@@ -75,7 +75,7 @@ def refused_result(
             client.ask(command, "i", "*")
             assert b"-" not in client.pipeline(*[request] * earlier)
             for target, value in patches.items():
-                stack.enter_context(patch("cluster.search." + target.replace("__", "."), value))
+                stack.enter_context(patch("cluster.extensions.search." + target.replace("__", "."), value))
             reply = capped(lambda: client.ask(*request))
         assert reply.startswith(b"-" + error_in(name).encode()), reply
 
@@ -120,9 +120,9 @@ refused_result("memory of all cursors", "WITHCURSOR", "COUNT", 1, earlier=2, cur
 
 @row("wait of a query for the build of its index")
 def _build() -> None:
-    """tests/search/test_builds.py also tries transactions, and the builds without a limit."""
+    """tests/extensions/search/test_builds.py also tries transactions, and the builds without a limit."""
     world = search_cluster.start(1, enable_debug_command="yes")
-    with patch("cluster.search.follower.Follower.build", lambda *_: False):
+    with patch("cluster.extensions.search.follower.Follower.build", lambda *_: False):
         search_cluster.ask(world.nodes[0], search_cluster.CREATE)
         assert search_cluster.ask(world.nodes[0], ["DEBUG", "RELOAD"]) == b"OK"
         began_ms = world.now_ms
@@ -132,7 +132,7 @@ def _build() -> None:
 
 @row("wait of a query for other shards")
 def _other_shards() -> None:
-    """tests/search/test_cluster.py also tries the 10 s and the connections."""
+    """tests/extensions/search/test_cluster.py also tries the 10 s and the connections."""
     world = search_cluster.start(2)
     first, second = world.nodes
     search_cluster.ask(first, search_cluster.CREATE)

@@ -8,12 +8,12 @@ from contextlib import contextmanager
 
 import pytest
 
-from cluster import clock
-from cluster.errors import ConfigError
+from cluster.base import clock
+from cluster.base.errors import ConfigError
+from cluster.base.settings import Settings
 from cluster.gossip.effects import EmptyDatabase, PauseClients, PublishLocal, UnpauseClients
 from cluster.gossip.wire.messages import Publish
 from cluster.node.cluster_mode import ClusterAdapter, bind_listeners, bus_port
-from cluster.settings import Settings
 from tests.support.ports import lease_port
 from tests.support.sessions import ServerHarness
 

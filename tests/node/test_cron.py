@@ -9,10 +9,10 @@ import pytest
 import trio
 import trio.testing
 
-from cluster import clock, system
-from cluster.keyspace.expiry_policy import ExpiryPolicy
-from cluster.keyspace.reclaim import RECLAIMER
+from cluster.base import clock, system
 from cluster.node.cron import Cron
+from cluster.store.keyspace.expiry_policy import ExpiryPolicy
+from cluster.store.keyspace.reclaim import RECLAIMER
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 

@@ -16,11 +16,11 @@ import attrs
 import pytest
 import trio
 
-from cluster.compat.table import COMPAT_MODES
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.base.resp.parser import split_inline
 from cluster.node.config.directives import TABLE, Flag
 from cluster.node.config.value_types import Choice, Switch
 from cluster.node.persistence.aof import load_at_start
-from cluster.resp.parser import split_inline
 from tests.node.config.config_support import in_directory
 from tests.support.differential.grammar import BEGINNING, Writer
 from tests.support.examples import examples

@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from cluster import clock
+from cluster.base import clock
 from cluster.node.timers import Timers
 
 

@@ -33,9 +33,9 @@ def checkout(tmp_path: Path) -> Path:
         "tools/redis_cluster_cli.py": "",
         "hashslot/__init__.py": "",
         "cluster/__init__.py": "",
-        "cluster/native/kernel.py": '"Python"',
-        "cluster/native/kernel.h": '#define TEXT "first"\n',
-        "cluster/native/module.c": KERNEL,
+        "cluster/base/native/kernel.py": '"Python"',
+        "cluster/base/native/kernel.h": '#define TEXT "first"\n',
+        "cluster/base/native/module.c": KERNEL,
     }
     for name, text in files.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
@@ -53,7 +53,7 @@ def make(checkout: Path, build: Path = Path("build/mixed"), **variables: str) ->
 
 
 def kernel_in(directory: Path) -> str:
-    command = [sys.executable, "-E", "-c", "from cluster.native import kernel; print(kernel.__doc__, end='')"]
+    command = [sys.executable, "-E", "-c", "from cluster.base.native import kernel; print(kernel.__doc__, end='')"]
     return subprocess.check_output(command, cwd=directory, text=True)
 
 
@@ -63,7 +63,7 @@ def test_only_the_copy_gets_the_library(checkout: Path) -> None:
 
 
 def test_changed_c_is_compiled_again_even_with_an_old_date(checkout: Path) -> None:
-    header = checkout / "cluster/native/kernel.h"
+    header = checkout / "cluster/base/native/kernel.h"
     header.write_text('#define TEXT "later"\n')
     os.utime(header, (1, 1))
 
@@ -89,7 +89,7 @@ def test_other_changes_reach_the_copy_without_a_compiler(checkout: Path) -> None
     ids=["does not compile", "does not load"],
 )
 def test_a_failure_prints_one_line_and_spares_running_nodes(checkout: Path, source: str, logged: str) -> None:
-    (checkout / "cluster/native/module.c").write_text(source)
+    (checkout / "cluster/base/native/module.c").write_text(source)
 
     done = make(checkout)
 
@@ -101,7 +101,7 @@ def test_a_failure_prints_one_line_and_spares_running_nodes(checkout: Path, sour
 
 
 def test_examples_that_start_together_share_one_compilation(checkout: Path) -> None:
-    (checkout / "cluster/native/kernel.h").write_text('#define TEXT "later"\n')
+    (checkout / "cluster/base/native/kernel.h").write_text('#define TEXT "later"\n')
     calls = checkout / "calls"
     compiler = f"""sh -c 'echo >> "$0"; exec cc "$@"' {shlex.quote(str(calls))}"""
 

@@ -172,7 +172,7 @@ def test_the_compiler_accepts_our_flags_after_those_of_red_hat(tmp_path: Path) -
         "pyproject.toml": '[project]\nname = "small"\nversion = "1"\n[tool.setuptools]\npackages = ["cluster"]\n',
         "setup.py": (REPOSITORY / "setup.py").read_text(),
         "cluster/__init__.py": "",
-        "cluster/native/module.c": "int one(void) { return 1; }\n",
+        "cluster/base/native/module.c": "int one(void) { return 1; }\n",
         **{f"cluster/{name}.py": "def twice(number: int) -> int:\n    return 2 * number\n" for name in modules},
     }
     for name, text in files.items():
@@ -186,7 +186,7 @@ def test_the_compiler_accepts_our_flags_after_those_of_red_hat(tmp_path: Path) -
     )
 
     assert done.returncode == 0, done.stdout + done.stderr
-    program = "from cluster.clock import twice; print(twice(2), type(twice).__name__)"
+    program = "from cluster.base.clock import twice; print(twice(2), type(twice).__name__)"
     assert run(sys.executable, "-S", "-c", program, cwd=tmp_path / "site").stdout == "4 builtin_function_or_method\n"
 
 

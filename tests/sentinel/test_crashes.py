@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 from cluster.sentinel import directives, info
 from cluster.simulation.machines.sentinel import MASTER
 from cluster.simulation.story import perform

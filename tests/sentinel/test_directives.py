@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.errors import ConfigError
-from cluster.resp.parser import split_inline
+from cluster.base.errors import ConfigError
+from cluster.base.resp.parser import split_inline
 from cluster.sentinel import directives
 from cluster.sentinel.context import Context
 from cluster.sentinel.state import SentinelState

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.gossip.extensions.duplicates import SILENCE_MS
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.steps.members import move

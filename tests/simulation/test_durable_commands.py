@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import hiredis
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.system.network import LOOPBACK, Endpoint

@@ -7,7 +7,7 @@ import pytest
 from checks.fault_matrix import priorities, restarts, restores
 from checks.fault_matrix.families import FAMILIES, OK
 from checks.fault_matrix.lasting import Case
-from cluster.replication.refill import Search
+from cluster.store.replication.refill import Search
 
 
 @pytest.mark.slow

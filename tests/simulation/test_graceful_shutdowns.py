@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster import clock
-from cluster.settings import SavePoint
+from cluster.base import clock
+from cluster.base.settings import SavePoint
 from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import PORT, Node

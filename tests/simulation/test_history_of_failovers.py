@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from cluster.admin.inspection import history_merge
+from cluster.extensions.history.events import Event, EventKind, decode_all
+from cluster.extensions.history.observer import party_of
 from cluster.gossip.extensions.causes import Cause, Loss
-from cluster.history.events import Event, EventKind, decode_all
-from cluster.history.observer import party_of
 from cluster.simulation import convergence
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.world import World

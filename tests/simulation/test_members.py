@@ -6,9 +6,9 @@ import signal
 
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
+from cluster.base.net.hosts import without_colons
 from cluster.gossip.extensions.causes import CLUSTER_STOPPER
-from cluster.net.hosts import without_colons
 from cluster.node.bootstrap import LOOKUPS_MAX
 from cluster.node.metrics.own import _add_shard
 from cluster.node.metrics.page import Page

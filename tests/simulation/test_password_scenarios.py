@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster.bootstrap import discovery_view
+from cluster.extensions.bootstrap import discovery_view
 from cluster.gossip import outgoing
 from cluster.gossip.transport.member_keys import SUFFIX
 from cluster.simulation.clients.connection import Word

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.bootstrap import reconciler
+from cluster.extensions.bootstrap import reconciler
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
 from cluster.simulation.story import Story, perform, steps_in, tell

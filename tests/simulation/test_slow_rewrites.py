@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import CommandError
-from cluster.persistence.aof import SYNC_AHEAD_BYTES
+from cluster.base.errors import CommandError
 from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.machines.node import Node
 from cluster.simulation.world import World
+from cluster.store.persistence.aof import SYNC_AHEAD_BYTES
 
 pytestmark = pytest.mark.ci
 

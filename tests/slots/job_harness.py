@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from cluster.settings import Settings
+from cluster.base.settings import Settings
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import Master, MigrationContext
 from cluster.slots.migration_effects import Link, Log, Send

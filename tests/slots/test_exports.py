@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.slots import migration_effects as wire
 from cluster.slots.exports import ATTEMPTS_MAX, GRANT_MS, PAUSE_MS, UNSENT_BYTES_MAX
 from cluster.slots.ledger import Entry, Phase

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.slots import migration_effects as wire
 from cluster.slots.grant_inference import UNCLAIMED_MS
 from cluster.slots.imports import FRESH_MS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.slots.migration_context import Size
 from cluster.slots.migration_requests import Greeting, parse_greeting, parse_migrate_slots
 

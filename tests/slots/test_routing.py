@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.settings import Settings
+from cluster.base.settings import Settings
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.ranges import slots_to_bitmap
 from cluster.slots.routing import (

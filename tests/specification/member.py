@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 import attrs
 
+from cluster.base.settings import Settings
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip import effects, outgoing
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.nodes_conf.parser import parse
 from cluster.gossip.state import ClusterState
 from cluster.gossip.wire.messages import EMPTY, Body, Gossip, GossipEntry, Message
-from cluster.settings import Settings
 from cluster.slots import routing
 from cluster.slots.ranges import slots_to_bitmap
 from tests.specification.transcript import MESSAGE_TYPES, Transcript

@@ -17,13 +17,13 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any
 
+from cluster.base.settings import Settings
 from cluster.gossip import effects
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.gossip.state import ClusterState, new_state
 from cluster.gossip.wire.messages import Message
 from cluster.node.config.directives import REDIS_FAILOVER_DEFAULTS
-from cluster.settings import Settings
 from cluster.slots.hashing import SLOT_COUNT
 from tests.specification.member import BUS_PORT, PORT, Member
 from tests.specification.transcript import KINDS, SYNC, Event, Transcript, details, id_of

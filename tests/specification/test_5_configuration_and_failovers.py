@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.failover.operations import FailoverMode
 from cluster.gossip.wire.messages import Fail, MessageFlags, Update
 from cluster.slots.ranges import slots_to_bitmap

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from cluster.compat.table import COMPAT_MODES
-from cluster.sessions.records import BACKPORTED_FROM_REDIS_8, BACKPORTED_FROM_REDIS_8_8, flatten, own_records
-from cluster.sessions.registry import Command, load_command_table
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.store.sessions.records import BACKPORTED_FROM_REDIS_8, BACKPORTED_FROM_REDIS_8_8, flatten, own_records
+from cluster.store.sessions.registry import Command, load_command_table
 
 
 def added_commands(compat_mode: str) -> set[bytes]:

@@ -23,7 +23,7 @@ from tests.support.servers import REPOSITORY
 
 
 def compiled_kernel() -> ModuleType:
-    """Compile cluster/native with all warnings as errors, and load it. Skip the test if that is impossible."""
+    """Compile cluster/base/native with all warnings as errors, and load it. Skip the test if that is impossible."""
     require_marker()  # Also if an earlier test has run the compiler.
     return _compiled_kernel()
 
@@ -50,7 +50,7 @@ def _compiled_kernel() -> ModuleType:
 
 def _build(command: list[str]) -> Path:
     """Return the library that `command` makes of the sources. All test processes share it until the sources change."""
-    sources = sorted(Path(REPOSITORY, "cluster/native").glob("*.[ch]"))
+    sources = sorted(Path(REPOSITORY, "cluster/base/native").glob("*.[ch]"))
     digest = hashlib.sha256(repr([sys.version, command, [path.read_bytes() for path in sources]]).encode())
     library = REPOSITORY / "build" / "test-kernels" / f"{digest.hexdigest()[:16]}.so"
     library.parent.mkdir(parents=True, exist_ok=True)

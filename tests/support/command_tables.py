@@ -9,8 +9,8 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Any, Final
 
-from cluster.sessions import registry
-from cluster.sessions.registry import Command, CommandTable
+from cluster.store.sessions import registry
+from cluster.store.sessions.registry import Command, CommandTable
 
 _FIELDS: Final[tuple[str, ...]] = vars(Command)["__slots__"]
 

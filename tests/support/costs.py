@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Any
 
-from cluster.keyspace.reclaim import RECLAIMER
+from cluster.store.keyspace.reclaim import RECLAIMER
 from tests.support.isolation import require_own_process
 
 

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 import attrs
 
+from cluster.base.settings import Settings
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip.effects import CloseLink, Effect, Log, OpenLink, SaveConfig, Send
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags
@@ -15,7 +16,6 @@ from cluster.gossip.nodes_conf.parser import parse
 from cluster.gossip.nodes_conf.serializer import format_nodes_conf
 from cluster.gossip.state import FOREVER_MS, ClusterState, new_state
 from cluster.gossip.wire.messages import EMPTY, Body, Gossip, GossipEntry, Header, Message, MessageType
-from cluster.settings import Settings
 from cluster.simulation.checkers.records import inconsistency
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import slots_to_bitmap

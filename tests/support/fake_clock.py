@@ -1,4 +1,4 @@
-"""A clock that only the test advances. It replaces the time of `cluster.clock` in the test's process.
+"""A clock that only the test advances. It replaces the time of `cluster.base.clock` in the test's process.
 
 The result of a test then does not depend on the machine's load. `ServerHarness` freezes the clock while it is open, and
 the fixture `still_time` gives the test that same clock. Units: ms.
@@ -10,7 +10,7 @@ import contextlib
 import time
 from collections.abc import Iterator
 
-from cluster.clock import SOURCE
+from cluster.base.clock import SOURCE
 
 UNIX_START_MS = 1_700_000_000_000
 MONOTONIC_START_MS = 1_000_000

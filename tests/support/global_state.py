@@ -19,12 +19,12 @@ from typing import Any, Final
 
 import pytest
 
-from cluster import clock
-from cluster.keyspace.reclaim import RECLAIMER, Reclaimer
-from cluster.machine import MACHINE
-from cluster.native.members import ABANDONED
-from cluster.persistence.added_types import met_types
-from cluster.sessions import registry
+from cluster.base import clock
+from cluster.base.machine import MACHINE
+from cluster.base.native.members import ABANDONED
+from cluster.store.keyspace.reclaim import RECLAIMER, Reclaimer
+from cluster.store.persistence.added_types import met_types
+from cluster.store.sessions import registry
 from tests.support import fake_clock
 
 _IS_CHECKED: Final = pytest.StashKey[bool]()

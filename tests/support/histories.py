@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.replication.history import ReplicationHistory, Span
+from cluster.store.replication.history import ReplicationHistory, Span
 
 
 def history(text: str) -> ReplicationHistory:

@@ -19,7 +19,7 @@ from tests.support import tiers
 LONG_FILES: Final = (
     "tests/write_failures/test_injected_exceptions.py",
     "tests/simulation/test_scenarios.py",
-    "tests/persistence/test_hostile_bytes.py",
+    "tests/store/persistence/test_hostile_bytes.py",
     "tests/interop/test_six_node_tools.py",
     "tests/interop/test_replication_matrix.py",
     "tests/interop/test_sentinel_failover.py",

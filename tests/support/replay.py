@@ -12,18 +12,18 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster import clock
-from cluster.keyspace.digest import EMPTY_DIGEST
-from cluster.keyspace.effects import FileOnly
-from cluster.keyspace.expiring_hashes import ExpiringHash
-from cluster.keyspace.packed import class_of, unpack
-from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.keyspace.streams import StreamValue
-from cluster.keyspace.values import mix_value, type_name
-from cluster.native.table import PackedValue
+from cluster.base import clock
+from cluster.base.native.table import PackedValue
 from cluster.node.replication.master_stream import MasterStream
 from cluster.node.server import Server
-from cluster.replication.unit_encoding import NO_DATABASE, encode_requests, encode_unit
+from cluster.store.keyspace.digest import EMPTY_DIGEST
+from cluster.store.keyspace.effects import FileOnly
+from cluster.store.keyspace.expiring_hashes import ExpiringHash
+from cluster.store.keyspace.packed import class_of, unpack
+from cluster.store.keyspace.sorted_sets import SortedSetValue
+from cluster.store.keyspace.streams import StreamValue
+from cluster.store.keyspace.values import mix_value, type_name
+from cluster.store.replication.unit_encoding import NO_DATABASE, encode_requests, encode_unit
 from tests.support.sessions import ServerHarness
 
 Unit = list[tuple[int, list[bytes]]]

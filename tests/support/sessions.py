@@ -19,12 +19,12 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import Any, ClassVar, Final, NoReturn, Self
 
+from cluster.base.settings import Settings
 from cluster.node.clients.connection import Client
 from cluster.node.config.apply_changes import SettingsListeners
 from cluster.node.config.live import Config
 from cluster.node.monitoring.log import Log
 from cluster.node.server import Server
-from cluster.settings import Settings
 from tests.support import fake_clock
 from tests.support.wire import Argument, encode
 

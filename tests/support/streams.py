@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group, Pending
-from cluster.keyspace.stream_ids import MAX_PART, StreamId, make_id
-from cluster.keyspace.streams import StreamValue
-from cluster.persistence import listpack
-from cluster.persistence.stream_layout import master_fields, node_entries, node_listpack
+from cluster.store.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN, Group, Pending
+from cluster.store.keyspace.stream_ids import MAX_PART, StreamId, make_id
+from cluster.store.keyspace.streams import StreamValue
+from cluster.store.persistence import listpack
+from cluster.store.persistence.stream_layout import master_fields, node_entries, node_listpack
 
 IdPair = tuple[int, int]
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from cluster.compat.table import COMPAT_MODES, REDIS_7_0
-from cluster.sessions import registry
-from cluster.sessions.registry import Command, CommandTable, load_command_table
+from cluster.base.compat.table import COMPAT_MODES, REDIS_7_0
+from cluster.store.sessions import registry
+from cluster.store.sessions.registry import Command, CommandTable, load_command_table
 from tests.support.command_tables import copied_table
 
 

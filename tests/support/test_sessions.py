@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 
-from cluster import clock
+from cluster.base import clock
 from tests.support.sessions import ServerHarness
 
 

@@ -71,7 +71,7 @@ def test_variant(variant): pass
 SHARED_STATE = {
     "tests/test_state.py": """
 import os, pytest, threading, time
-from cluster import clock
+from cluster.base import clock
 from tests.support.costs import counted_calls
 from tests.support.sessions import ServerHarness
 

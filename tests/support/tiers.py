@@ -31,8 +31,15 @@ _MARKERS: Final = {"release": RELEASE, "story": TEST, "ci": TEST_ALL, "slow": _S
 """The first of these markers that a test has decides its tier. CI always runs a test that has none."""
 _NEEDS: Final = ("real_redis", "newer_servers", "isolated")
 _LATER_DIRECTORIES: Final = (
-    *("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/native/"),
-    *("tests/admin/watch/", "tests/checks/", "tests/docs/", "tests/documents/", "tests/search/", "tests/simulation/"),
+    *("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/base/native/"),
+    *(
+        "tests/admin/watch/",
+        "tests/checks/",
+        "tests/docs/",
+        "tests/extensions/documents/",
+        "tests/extensions/search/",
+        "tests/simulation/",
+    ),
 )
 """Tests in the first row, and those with one of `_NEEDS`, need processes or programs that `make test` does not have.
 Those in the second row need neither, and run later to keep `make test` short."""

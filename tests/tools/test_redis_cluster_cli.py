@@ -110,7 +110,7 @@ def test_help_and_version_need_no_library(argument: str) -> None:
         "cluster.admin",
         *(f"cluster.admin.command_{part}" for part in ("line", "table", "words")),
         "cluster.admin.unused_options",
-        "cluster.shell_commands",
+        "cluster.base.shell_commands",
     ]
 
 
@@ -345,5 +345,10 @@ def test_reshard_starts_without_the_modules_of_values_and_of_other_commands() ->
     code = "import sys, cluster.admin.commands, cluster.admin.slots.reshard; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True, check=True)
 
-    unneeded = ("cluster.persistence", "cluster.settings", "cluster.admin.watch", "cluster.admin.inspection.doctor")
+    unneeded = (
+        "cluster.store.persistence",
+        "cluster.base.settings",
+        "cluster.admin.watch",
+        "cluster.admin.inspection.doctor",
+    )
     assert [name for name in done.stdout.split() if name.startswith(unneeded)] == []

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 from cluster.node.cron import Cron
 from cluster.node.persistence.aof_loading import load_slices
-from cluster.persistence.aof_manifest import Manifest
+from cluster.store.persistence.aof_manifest import Manifest
 from tests.support.fake_clock import FakeClock
 from tests.support.global_state import reset_reclaimer
 from tests.support.replay import State, complete_state, follow_master

@@ -19,7 +19,13 @@ from tests.support.sessions import ServerHarness
 from tests.write_failures.injection import InjectedError, Tracer
 
 _BELOW: Final = ("Reactor._run_iteration", "MasterStream.apply_slice")
-_FILES: Final = ("durability/", "node/durable/", "commands/strings.py", "node/event_loop.py", "persistence/aof.py")
+_FILES: Final = (
+    "extensions/durability/",
+    "node/durable/",
+    "commands/strings.py",
+    "node/event_loop.py",
+    "store/persistence/aof.py",
+)
 """The code of durable writes. test_injected_exceptions.py fails the steps that all shards have in common."""
 _KEYS: Final = ("{06S}a", "{06S}b")
 """Keys of slot 0."""

@@ -1,4 +1,4 @@
-"""Tests of the fail-stop rule (unexpected_exceptions.py), with an exception at each step of each case in turn.
+"""Tests of the fail-stop rule (base/unexpected_exceptions.py), with an exception at each step of each case in turn.
 
 Afterwards the master, its replica and the reloaded append-only file must have the same data, or the node must have
 logged the cause and exited without letting anything of an incomplete write out.
@@ -16,10 +16,10 @@ from typing import Any, Final
 
 import pytest
 
-from cluster import clock
-from cluster.compat.table import COMPAT_MODES
-from cluster.machine import MACHINE
-from cluster.sessions.registry import load_command_table
+from cluster.base import clock
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.base.machine import MACHINE
+from cluster.store.sessions.registry import load_command_table
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import NodeExited
 from tests.write_failures.cases import READS, SCENARIOS, WITHOUT_CASE, WRITES, Case

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from cluster.machine.loop import STACK_BYTES
+from cluster.base.machine.loop import STACK_BYTES
 from tests.support.servers import OurNode, Server
 from tests.support.waiting import eventually
 from tests.support.wire import RawConnection, ReplyError, encode

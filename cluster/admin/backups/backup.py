@@ -40,9 +40,9 @@ from cluster.admin.nodes.user_export import why_inexact
 from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import read_nodes
 from cluster.admin.printable import printable_name
-from cluster.clock import stand_still
-from cluster.machine import MACHINE
-from cluster.shell_commands import as_argument, cli_command
+from cluster.base.clock import stand_still
+from cluster.base.machine import MACHINE
+from cluster.base.shell_commands import as_argument, cli_command
 
 _POLL_S: Final = 0.01
 

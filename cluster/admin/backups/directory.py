@@ -15,9 +15,9 @@ from typing import Self
 
 from cluster.admin.backups.manifest import MANIFEST_NAME, File
 from cluster.admin.errors import Refused, refusing_os_errors
-from cluster.files.atomic_files import sync_directory
-from cluster.machine import MACHINE
-from cluster.shell_commands import shell_command
+from cluster.base.files.atomic_files import sync_directory
+from cluster.base.machine import MACHINE
+from cluster.base.shell_commands import shell_command
 
 
 class NewDirectory:

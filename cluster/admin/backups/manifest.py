@@ -19,7 +19,7 @@ from typing import Any, BinaryIO, Final
 import attrs
 
 from cluster.admin.errors import Refused, refusing_os_errors
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
 from cluster.slots.hashing import SLOT_COUNT
 
 FORMAT_VERSION: Final = 1

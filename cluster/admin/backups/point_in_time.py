@@ -16,7 +16,6 @@ from typing import Final
 
 import attrs
 
-from cluster import clock
 from cluster.admin.address import Address
 from cluster.admin.backups.plan import InconsistentState, ShardPlan, plan_shards
 from cluster.admin.backups.sources import ANSWER_TIMEOUT_S, Source, TooSlow, open_source
@@ -26,6 +25,7 @@ from cluster.admin.connection import Link, call_text, info_fields
 from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, Refused, ReplyError
 from cluster.admin.nodes.node_table import NodeRow, slots_text
 from cluster.admin.nodes.view import read_nodes
+from cluster.base import clock
 
 ATTEMPTS: Final = 12
 RETRY_TIMEOUT_MS: Final = 10_000

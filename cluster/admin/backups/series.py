@@ -18,9 +18,9 @@ from cluster.admin.backups.manifest import FUNCTIONS_NAME, MANIFEST_NAME, USERS_
 from cluster.admin.backups.rotation import Backup, Verdict, decide_retention
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused, refusing_os_errors
-from cluster.clock import unix_ms
-from cluster.files.atomic_files import sync_directory
-from cluster.machine import MACHINE
+from cluster.base.clock import unix_ms
+from cluster.base.files.atomic_files import sync_directory
+from cluster.base.machine import MACHINE
 
 _LOCK_NAME: Final = ".backup.lock"
 _INCOMPLETE: Final = ".incomplete"

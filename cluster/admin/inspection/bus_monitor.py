@@ -14,7 +14,6 @@ from collections import deque
 from functools import partial
 from typing import Final, NamedTuple
 
-from cluster import clock
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Connection, call, connect
@@ -22,7 +21,8 @@ from cluster.admin.errors import AdminError, Refused, ReplyError, UnexpectedRepl
 from cluster.admin.inspection.history_merge import clock_ahead_ms
 from cluster.admin.nodes.view import read_nodes, require_cluster_mode
 from cluster.admin.printable import printable_name
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.machine import MACHINE
 
 MERGE_DELAY_MS: Final = 200
 """The time for which a record waits for earlier ones from other nodes."""

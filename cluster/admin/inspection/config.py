@@ -15,8 +15,8 @@ from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterView, report_absent
 from cluster.admin.passwords import shown_command, without_arguments
 from cluster.admin.printable import printable_name
-from cluster.secret_words import secret_start
-from cluster.shell_commands import shell_command
+from cluster.base.secret_words import secret_start
+from cluster.base.shell_commands import shell_command
 
 _SHORTEST_NODE_TIMEOUT_MS: Final = 100
 

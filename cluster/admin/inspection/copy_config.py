@@ -14,7 +14,7 @@ from cluster.admin.nodes.node_config import read_libraries, read_matching, read_
 from cluster.admin.nodes.user_export import why_inexact
 from cluster.admin.nodes.user_rules import portable_rules
 from cluster.admin.passwords import without_hashes
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 
 
 def copy_command(source: Address, targets: Iterable[Address], option: str, names: Iterable[str]) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity
-from cluster.shell_commands import Placeholder, cli_command
+from cluster.base.shell_commands import Placeholder, cli_command
 
 
 def changed_addresses(reports: Sequence[Diagnostics]) -> Iterator[Finding]:

@@ -30,8 +30,8 @@ from cluster.admin.nodes.replica_links import UNLISTED_SETTINGS, shares_users
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.admin.slots.migration_jobs import migrations_of, slots_in
-from cluster.clock import unix_ms
-from cluster.net.certificates import end_unix_s
+from cluster.base.clock import unix_ms
+from cluster.base.net.certificates import end_unix_s
 
 
 class Severity(enum.Enum):

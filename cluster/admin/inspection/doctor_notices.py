@@ -7,7 +7,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.acl.passwords import hash_password, matches
 from cluster.admin.address import Address
 from cluster.admin.amounts import short_bytes
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity
@@ -16,8 +15,9 @@ from cluster.admin.nodes.memory import is_much_memory
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.replica_links import Access, sync_obstacle
 from cluster.admin.printable import printable_name
-from cluster.recovery import lost_writes_file
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
+from cluster.store.acl.passwords import hash_password, matches
+from cluster.store.recovery import lost_writes_file
 
 _LOSS_SHOWN_S: Final = 86_400
 

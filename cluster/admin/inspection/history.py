@@ -11,7 +11,6 @@ from collections.abc import Iterator
 
 import attrs
 
-from cluster import clock
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import ErrorReply, read_info
@@ -21,9 +20,10 @@ from cluster.admin.inspection.history_merge import EventReport, merge, parse_eve
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, version_text
 from cluster.admin.nodes.view import ClusterNode, load_view, read_nodes, report_absent
 from cluster.admin.printable import printable_name
-from cluster.history import wording
-from cluster.history.events import Event, EventKind, Party
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.machine import MACHINE
+from cluster.extensions.history import wording
+from cluster.extensions.history.events import Event, EventKind, Party
 
 
 @attrs.frozen

@@ -16,8 +16,8 @@ from typing import Final, NamedTuple
 
 import attrs
 
+from cluster.extensions.history.events import Event, EventKind, Party, decode_all
 from cluster.gossip.extensions.causes import Cause
-from cluster.history.events import Event, EventKind, Party, decode_all
 
 SKEW_MS: Final = 1000
 TIMELY_MS: Final = 5000

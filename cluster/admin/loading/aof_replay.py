@@ -18,7 +18,7 @@ from typing import Final
 
 from cluster.admin.errors import Refused
 from cluster.admin.interrupt import interrupted_by_signals
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
 
 _MANIFEST_SUFFIX: Final = ".manifest"
 _RUN_NODE: Final = "import sys; sys.path[:] = {path!a}; from cluster.node.__main__ import main; main()"

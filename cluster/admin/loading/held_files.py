@@ -11,7 +11,7 @@ import contextlib
 import shutil
 from typing import BinaryIO, Final, NamedTuple
 
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
 
 SHARE_OF_FREE_SPACE: Final = 4
 """Copies take at most one part in so many, because a node may write to the same disk."""

@@ -39,9 +39,9 @@ from cluster.admin.nodes.versions import release
 from cluster.admin.passwords import ask_password
 from cluster.admin.printable import printable_name
 from cluster.admin.tls import TlsOptions
-from cluster.clock import unix_ms
-from cluster.persistence.rdb_format import describe_newer, is_newer
+from cluster.base.clock import unix_ms
 from cluster.slots.hashing import key_slot
+from cluster.store.persistence.rdb_format import describe_newer, is_newer
 
 _TRIES: Final = 10
 _GUESSED_BYTES: Final = 1 << 14

@@ -37,11 +37,11 @@ from cluster.admin.nodes.node_config import read_number
 from cluster.admin.nodes.types import has_type, module_names
 from cluster.admin.nodes.versions import hashslot_release, is_hashslot, release, version_text
 from cluster.admin.printable import printable_name
-from cluster.clock import unix_ms
-from cluster.machine import MACHINE
-from cluster.persistence.added_types import added_type_in, is_only_for_hashslot
+from cluster.base.clock import unix_ms
+from cluster.base.machine import MACHINE
 from cluster.slots.hash_tags import tag_of_slot
 from cluster.slots.hashing import key_slot
+from cluster.store.persistence.added_types import added_type_in, is_only_for_hashslot
 
 T = TypeVar("T")
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from cluster.admin.address import Address
 from cluster.admin.connection import Link, call
 from cluster.admin.loading.key_router import KeyRouter
-from cluster.persistence.function_payload import dump_libraries
+from cluster.store.persistence.function_payload import dump_libraries
 
 
 def read_libraries(link: Link) -> dict[bytes, bytes]:

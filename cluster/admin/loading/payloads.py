@@ -15,26 +15,26 @@ import attrs
 
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
-from cluster.compat.families import Family
-from cluster.errors import RdbError
-from cluster.keyspace.consumer_groups import RELEASED
-from cluster.keyspace.expiring_hashes import ExpiringHash, has_times
-from cluster.keyspace.glob import matcher
-from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.lists import NODE_BYTES, NODE_ELEMENTS, ListValue
-from cluster.keyspace.packed import MOST_BYTES, MOST_SEARCHED
-from cluster.keyspace.producers import PRODUCERS_GROUP
-from cluster.keyspace.sets import SetValue
-from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.keyspace.streams import StreamValue
-from cluster.native.rdb_strings import encode_length
-from cluster.persistence.added_types import added_type_in, added_type_of, module_id_in
-from cluster.persistence.aof_base_writer import commands_of
-from cluster.persistence.chunks import chunk_command
-from cluster.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of, with_checksum
-from cluster.persistence.rdb_cursor import Cursor
-from cluster.persistence.rdb_entries import SKIPPED_TYPES, Entry, EntryParser
-from cluster.persistence.rdb_format import (
+from cluster.base.compat.families import Family
+from cluster.base.errors import RdbError
+from cluster.base.native.rdb_strings import encode_length
+from cluster.store.keyspace.consumer_groups import RELEASED
+from cluster.store.keyspace.expiring_hashes import ExpiringHash, has_times
+from cluster.store.keyspace.glob import matcher
+from cluster.store.keyspace.hashes import HashValue
+from cluster.store.keyspace.lists import NODE_BYTES, NODE_ELEMENTS, ListValue
+from cluster.store.keyspace.packed import MOST_BYTES, MOST_SEARCHED
+from cluster.store.keyspace.producers import PRODUCERS_GROUP
+from cluster.store.keyspace.sets import SetValue
+from cluster.store.keyspace.sorted_sets import SortedSetValue
+from cluster.store.keyspace.streams import StreamValue
+from cluster.store.persistence.added_types import added_type_in, added_type_of, module_id_in
+from cluster.store.persistence.aof_base_writer import commands_of
+from cluster.store.persistence.chunks import chunk_command
+from cluster.store.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of, with_checksum
+from cluster.store.persistence.rdb_cursor import Cursor
+from cluster.store.persistence.rdb_entries import SKIPPED_TYPES, Entry, EntryParser
+from cluster.store.persistence.rdb_format import (
     RDB_VERSION,
     REDIS_8_VERSION,
     VALKEY_9_VERSION,

@@ -27,7 +27,7 @@ from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.indexes import Indexes
 from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
 from cluster.admin.printable import printable_name
-from cluster.clock import unix_ms
+from cluster.base.clock import unix_ms
 from cluster.slots.hashing import key_slot
 
 _KB: Final = 1024

@@ -22,9 +22,9 @@ from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.payloads import Entry, EntryParser, has_expired
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.node_config import read_number, read_setting
-from cluster.clock import unix_ms
-from cluster.errors import RdbError
-from cluster.machine import MACHINE
+from cluster.base.clock import unix_ms
+from cluster.base.errors import RdbError
+from cluster.base.machine import MACHINE
 from cluster.slots.hashing import key_slot
 
 KEYS_PER_S: Final = 50_000

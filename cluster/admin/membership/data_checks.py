@@ -15,7 +15,7 @@ from cluster.admin.nodes.plain_shards import require_can_follow
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.admin.slots.migration_checks import require_readable
 from cluster.admin.slots.slot_costs import count_keys
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 
 
 def require_fit(master: ClusterNode, replica: ClusterNode) -> None:

@@ -22,8 +22,8 @@ from cluster.admin.nodes.peer_address import is_local, peer_address, reaches
 from cluster.admin.nodes.tokens import require_one_token, without_bus_keys
 from cluster.admin.nodes.versions import is_redis_from, is_valkey
 from cluster.admin.nodes.view import ClusterNode, read_nodes
-from cluster.net.hosts import is_loopback
-from cluster.shell_commands import cli_command
+from cluster.base.net.hosts import is_loopback
+from cluster.base.shell_commands import cli_command
 
 _POLL_MS = 100
 # redis-cli repeatedly reports the links that are down, first after 20 seconds and 0.15 more per node. Here they are

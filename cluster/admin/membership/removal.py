@@ -26,7 +26,7 @@ from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_jobs import describe_job, jobs_of
 from cluster.admin.slots.rebalance import after_open_jobs, execute, lowest_slots, share_out
 from cluster.admin.slots.transfers import Transfers
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 
 
 def delete_node(context: Context, contact: Address, name: str, moving: MigrationOptions | None = None) -> bool:

@@ -38,7 +38,7 @@ from cluster.admin.nodes.node_config import (
 from cluster.admin.nodes.replica_links import replica_pairs
 from cluster.admin.nodes.versions import hashslot_release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 
 _POLL_MS: Final = 250
 

@@ -9,7 +9,7 @@ from typing import Final, Literal, NamedTuple
 from cluster.admin.errors import UsageError
 from cluster.admin.membership.shutdown_plan import Blocker, Report, unrest
 from cluster.admin.nodes.node_config import unsaved_in
-from cluster.shell_commands import Placeholder, cli_command
+from cluster.base.shell_commands import Placeholder, cli_command
 
 SAFE_SETTINGS: Final = {"appendonly": "yes", "appendfsync": "always"}
 """For a master whose only replica restarts. With everysec, even a crash of the process can lose writes."""

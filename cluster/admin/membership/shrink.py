@@ -40,7 +40,7 @@ from cluster.admin.passwords import without_logins
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.rebalance import after_open_jobs, execute, lowest_slots
 from cluster.admin.slots.transfers import Transfers
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 
 _WAIT_TIMEOUT_MS: Final = 60_000
 _POLL_MS: Final = 100

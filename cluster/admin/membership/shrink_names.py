@@ -10,7 +10,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.nodes.lookup import address_in, find_node
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
-from cluster.net.hosts import parse_member, without_colons
+from cluster.base.net.hosts import parse_member, without_colons
 
 
 def read_list(node: ClusterNode) -> list[str]:

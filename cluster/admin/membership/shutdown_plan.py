@@ -15,7 +15,7 @@ from cluster.admin.nodes.node_config import unsaved_in
 from cluster.admin.nodes.node_table import NodeRow, ownership, slots_text
 from cluster.admin.nodes.versions import release
 from cluster.admin.slots.migration_jobs import describe_refusal
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 
 _MUST_BE_SAVED: Final = re.compile(
     "appendonly|dir|dbfilename|appendfsync|no-appendfsync-on-rewrite|save.*|stop-writes-on-bgsave-error|"

@@ -26,7 +26,7 @@ from cluster.admin.nodes.lookup import find_node
 from cluster.admin.nodes.node_config import read_replica_priority
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView, read_myself, read_nodes, report_absent
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 
 _POLL_MS: Final = 100
 _SYNC_TIMEOUT_MS: Final = 15_000

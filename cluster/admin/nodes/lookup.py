@@ -11,7 +11,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.errors import NodeError, Refused, UsageError
 from cluster.admin.nodes.node_table import NodeRow, count_rows
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read_tables
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
 from cluster.slots.ranges import is_node_id
 
 _SHORTEST_ID_PREFIX: Final = 4

@@ -21,7 +21,7 @@ from cluster.admin.connection import (
     read_info,
 )
 from cluster.admin.errors import NodeError, ReplyError
-from cluster.shell_commands import shell_command
+from cluster.base.shell_commands import shell_command
 
 _REPLICA: Final = re.compile(r"ip=(.+),port=([1-9]\d{0,4}),state=")
 _OWN_DIRECTIVES: Final = (

@@ -13,7 +13,7 @@ from cluster.admin.connection import REPLY_TIMEOUT_S, call_optional
 from cluster.admin.nodes.node_config import read_setting
 from cluster.admin.nodes.published_ports import accepting_ip
 from cluster.admin.nodes.view import ClusterNode, read_nodes
-from cluster.net.hosts import is_loopback
+from cluster.base.net.hosts import is_loopback
 
 
 def peer_address(node: ClusterNode, peers: Iterable[ClusterNode]) -> Address:

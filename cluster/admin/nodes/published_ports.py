@@ -15,7 +15,7 @@ import attrs
 
 from cluster.admin.address import Address, parse_address
 from cluster.admin.nodes.node_table import NodeRow
-from cluster.net.hosts import is_loopback
+from cluster.base.net.hosts import is_loopback
 
 
 def may_be_published(dialled: Address, rows: Iterable[NodeRow]) -> bool:

@@ -12,7 +12,6 @@ from typing import Final
 
 import attrs
 
-from cluster.acl.passwords import hash_password, matches
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import read_info
 from cluster.admin.errors import NodeError, Refused
@@ -20,7 +19,8 @@ from cluster.admin.nodes.node_config import read_named_settings, read_users, red
 from cluster.admin.nodes.peer_address import peer_address
 from cluster.admin.nodes.user_rules import meaning
 from cluster.admin.nodes.view import ClusterNode, ClusterView
-from cluster.shell_commands import Placeholder
+from cluster.base.shell_commands import Placeholder
+from cluster.store.acl.passwords import hash_password, matches
 
 _CONNECT_TIMEOUT_MS: Final = 3000
 """A replica that can connect to its master does so within this time. It tries once a second."""

@@ -12,7 +12,7 @@ from cluster.admin.connection import info_field
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.peer_address import peer_address
 from cluster.admin.nodes.view import ClusterNode
-from cluster.net.hosts import without_colons
+from cluster.base.net.hosts import without_colons
 
 
 def unproven_ids(cluster_info: str) -> list[str]:

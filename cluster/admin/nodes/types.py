@@ -10,7 +10,7 @@ from cluster.admin.connection import Link, call_text
 from cluster.admin.nodes.versions import is_hashslot, is_redis_from
 
 if TYPE_CHECKING:
-    from cluster.persistence.added_types import AddedType
+    from cluster.store.persistence.added_types import AddedType
 
 _MODULE_NAME: Final = re.compile(r"^module:name=([^,]+)", re.MULTILINE)
 

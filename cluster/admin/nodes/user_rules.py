@@ -6,8 +6,8 @@ import re
 from collections.abc import Hashable, Mapping
 from typing import Final
 
-from cluster.acl.passwords import concealed, is_salted
-from cluster.resp.quoting import quote
+from cluster.base.resp.quoting import quote
+from cluster.store.acl.passwords import concealed, is_salted
 
 _DEFAULTS: Final = frozenset({"sanitize-payload", "resetchannels", "alldbs"})  # Only some servers list them.
 _PASSWORD: Final = re.compile(r"(?<= #)[0-9a-f]{64}")

@@ -1,7 +1,7 @@
 """lost-writes: list the writes that were lost in failovers.
 
-The servers save these writes in files (cluster/recovery/lost_writes_file.py). This command reads the files that are on
-this machine, or that the user names. It also takes safety snapshots (safety_snapshot_review.py).
+The servers save these writes in files (cluster/store/recovery/lost_writes_file.py). This command reads the files that
+are on this machine, or that the user names. It also takes safety snapshots (safety_snapshot_review.py).
 
 It never repeats a write, because nothing can prove that to be safe: a client may have read the key on the new master,
 or tried to delete it there, and neither leaves a trace.
@@ -24,8 +24,8 @@ from cluster.admin.nodes.view import load_view, report_absent
 from cluster.admin.printable import printable_name
 from cluster.admin.recovery.safety_snapshot_review import SafetySnapshotReview
 from cluster.admin.recovery.safety_snapshot_search import has_keys, list_safety_snapshots
-from cluster.machine import MACHINE
-from cluster.recovery.lost_writes_file import PREFIX, parse
+from cluster.base.machine import MACHINE
+from cluster.store.recovery.lost_writes_file import PREFIX, parse
 
 _LISTED_KEYS = 100
 """The most keys of a file that a terminal shows. A pipe gets all."""

@@ -25,10 +25,10 @@ from cluster.admin.loading.restore_files import RestoreFiles, find_files
 from cluster.admin.nodes.indexes import read_indexes
 from cluster.admin.printable import printable_name
 from cluster.admin.recovery.safety_snapshot_search import Listing, find_here
-from cluster.clock import unix_ms
-from cluster.recovery.safety_snapshots import NOTE_SUFFIX, State
-from cluster.resp.quoting import quote
-from cluster.shell_commands import as_argument, cli_command
+from cluster.base.clock import unix_ms
+from cluster.base.resp.quoting import quote
+from cluster.base.shell_commands import as_argument, cli_command
+from cluster.store.recovery.safety_snapshots import NOTE_SUFFIX, State
 
 _LISTED_KEYS: Final = 100
 """The most keys of each kind in ``--json`` and on a terminal. A pipe gets all."""

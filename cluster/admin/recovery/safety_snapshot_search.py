@@ -11,8 +11,8 @@ import attrs
 from cluster.admin.address import Address
 from cluster.admin.connection import Link, call_text
 from cluster.admin.nodes.node_config import read_setting
-from cluster.machine import MACHINE
-from cluster.recovery.safety_snapshots import AOF_SUFFIX, NAME, SafetySnapshot, listed_in
+from cluster.base.machine import MACHINE
+from cluster.store.recovery.safety_snapshots import AOF_SUFFIX, NAME, SafetySnapshot, listed_in
 
 
 @attrs.frozen

@@ -23,7 +23,7 @@ from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_myself, read_nodes
 from cluster.admin.slots.migration_jobs import Job, read_jobs
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 from cluster.slots.migration_errors import MigrationError
 
 RETRY_TIMEOUT_MS = 90_000

@@ -11,7 +11,7 @@ from cluster.admin.errors import NodeError, Refused
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.view import ClusterNode, read_nodes
 from cluster.admin.slots.atomic_migration import Shard
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 
 _AGREEMENT_MS: Final = 30_000
 _POLL_MS: Final = 20

@@ -24,7 +24,7 @@ from cluster.admin.slots.migration_jobs import describe_job, jobs_of
 from cluster.admin.slots.reshard import AGAIN, Work
 from cluster.admin.slots.slot_costs import MEASURES
 from cluster.admin.slots.transfers import Transfers
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import compress
 from cluster.slots.rounding import single

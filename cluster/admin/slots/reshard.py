@@ -30,7 +30,7 @@ from cluster.admin.slots.migration_jobs import Job, describe_job, jobs_of
 from cluster.admin.slots.slot_costs import keys_by_slot
 from cluster.admin.slots.transfer_checks import Route
 from cluster.admin.slots.transfers import Transfers
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRangeError, compress, expand, parse_range
 from cluster.slots.rounding import single

@@ -13,7 +13,7 @@ from cluster.admin.errors import Refused, UnexpectedReply
 from cluster.admin.nodes.databases import selected, used_databases
 from cluster.admin.nodes.view import ClusterNode
 from cluster.admin.printable import printable_name
-from cluster.shell_commands import cli_command
+from cluster.base.shell_commands import cli_command
 from cluster.slots.hashing import SLOT_COUNT
 
 SAMPLED_KEYS: Final = 32

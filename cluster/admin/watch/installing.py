@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib.util
 import sys
 
-from cluster.shell_commands import shell_command
+from cluster.base.shell_commands import shell_command
 
 
 def install_command() -> str:

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 from cluster.admin.console import Console
 from cluster.admin.watch.live_model import Event, Report
 from cluster.admin.watch.live_text import headline, time_text
-from cluster.clock import unix_ms
+from cluster.base.clock import unix_ms
 
 _COLUMNS = 200
 

@@ -23,9 +23,9 @@ from cluster.admin.nodes.node_table import NodeRow, count_rows
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.migration_jobs import Job
 from cluster.admin.watch.live_answers import Answer
+from cluster.extensions.history import events as noted
+from cluster.extensions.history import wording
 from cluster.gossip.extensions.causes import Cause
-from cluster.history import events as noted
-from cluster.history import wording
 from cluster.slots.hashing import SLOT_COUNT
 
 EVENTS_KEPT = 500

@@ -25,8 +25,8 @@ from cluster.admin.slots.migration_jobs import parse_jobs
 from cluster.admin.tls import make_context
 from cluster.admin.watch.live_answers import Answer, Instance, Monitored, used_fields
 from cluster.admin.watch.live_model import LiveModel, Report
-from cluster.history.events import Party
-from cluster.resp.replies import INCOMPLETE, ReplyReader
+from cluster.base.resp.replies import INCOMPLETE, ReplyReader
+from cluster.extensions.history.events import Party
 
 _ROUND_S = 1.0
 _ROWS_PER_ROUND = 10_000

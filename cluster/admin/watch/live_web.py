@@ -34,8 +34,8 @@ from cluster.admin.address import Address
 from cluster.admin.console import Console
 from cluster.admin.printable import printable_name
 from cluster.admin.watch.live_model import Report
-from cluster.machine import MACHINE
-from cluster.shell_commands import shell_command
+from cluster.base.machine import MACHINE
+from cluster.base.shell_commands import shell_command
 
 _FOREIGN_STYLESHEET = re.compile(r'<link\s[^>]*href="https?://[^>]*>')
 _TEMPLATE = "app_index.html"

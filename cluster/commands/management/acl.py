@@ -1,30 +1,36 @@
 """The ACL command (acl.c). AUTH and HELLO are in connection.py.
 
-This module parses arguments and builds replies. Rules, descriptions and checks are in cluster.acl.
+This module parses arguments and builds replies. Rules, descriptions and checks are in cluster.store.acl.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-from cluster import clock, errors
-from cluster.acl.access import DEFAULT_NAME
-from cluster.acl.catalog import MODULE_CATEGORIES
-from cluster.acl.describe import describe_channels, describe_commands, describe_databases, describe_keys, user_flags
-from cluster.acl.errors import DefinitionError
-from cluster.acl.file import user_line
-from cluster.acl.log import LogEntry
-from cluster.acl.passwords import concealed
-from cluster.acl.selectors import Selector, has_blanks
-from cluster.acl.users import User
-from cluster.errors import CommandError
-from cluster.machine import MACHINE
-from cluster.resp.encode import OK, array, bulk, bulk_array, integer
-from cluster.secret_words import COMMANDS_WITH_SECRETS
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.machine import MACHINE
+from cluster.base.resp.encode import OK, array, bulk, bulk_array, integer
+from cluster.base.secret_words import COMMANDS_WITH_SECRETS
+from cluster.store.acl.access import DEFAULT_NAME
+from cluster.store.acl.catalog import MODULE_CATEGORIES
+from cluster.store.acl.describe import (
+    describe_channels,
+    describe_commands,
+    describe_databases,
+    describe_keys,
+    user_flags,
+)
+from cluster.store.acl.errors import DefinitionError
+from cluster.store.acl.file import user_line
+from cluster.store.acl.log import LogEntry
+from cluster.store.acl.passwords import concealed
+from cluster.store.acl.selectors import Selector, has_blanks
+from cluster.store.acl.users import User
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _GENERATED_BITS: Final = 256
 _GENERATED_BITS_MAX: Final = 4096

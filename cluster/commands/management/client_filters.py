@@ -7,15 +7,15 @@ from collections.abc import Callable, Iterable
 from itertools import filterfalse
 from typing import Final
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.keyspace.strings import INT64_MAX, parse_int64
-from cluster.replication.replica import peer_ip
-from cluster.resp.encode import OK, integer
-from cluster.sessions.arguments import parse_bounded, parse_int32, parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
-from cluster.settings import decode_text, encode_text
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, integer
+from cluster.base.settings import decode_text, encode_text
+from cluster.store.keyspace.strings import INT64_MAX, parse_int64
+from cluster.store.replication.replica import peer_ip
+from cluster.store.sessions.arguments import parse_bounded, parse_int32, parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _Test = Callable[[Session], bool]
 _Filter = Callable[[Session, bytes, bytes], _Test]

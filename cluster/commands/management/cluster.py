@@ -15,7 +15,9 @@ from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock, errors
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, array, bulk, bulk_array, integer, simple
 from cluster.commands.management.cluster_reports import info_lines, links, replicas_of, topology
 from cluster.commands.management.cluster_shared import (
     carry_out,
@@ -28,25 +30,23 @@ from cluster.commands.management.cluster_shared import (
     subcommand_syntax_error,
 )
 from cluster.commands.management.debug import subcommand
-from cluster.errors import CommandError
 from cluster.failover.operations import PORT_MAX, FailoverMode
 from cluster.gossip.extensions import duplicates
 from cluster.gossip.extensions.causes import Cause, Trigger
 from cluster.gossip.nodes import BUS_PORT_INCREMENT
 from cluster.gossip.nodes_conf.checkpoint import Scope, scope_of_removal, scope_of_slots
 from cluster.gossip.nodes_conf.serializer import describe_nodes, node_line
-from cluster.keyspace.database import Database
-from cluster.keyspace.strings import atoll
-from cluster.resp.encode import OK, array, bulk, bulk_array, integer, simple
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.help import help_reply
-from cluster.sessions.metadata import Metadata
-from cluster.sessions.redirections import as_told_to
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.ledger import Phase
 from cluster.slots.ranges import bits_to_slots, ranges_to_bits
+from cluster.store.keyspace.database import Database
+from cluster.store.keyspace.strings import atoll
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.metadata import Metadata
+from cluster.store.sessions.redirections import as_told_to
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect

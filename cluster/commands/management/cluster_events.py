@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import clock, errors
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import array, bulk, bulk_array, integer
 from cluster.commands.management.cluster_shared import subcommand_syntax_error
-from cluster.errors import CommandError
-from cluster.resp.encode import array, bulk, bulk_array, integer
-from cluster.sessions.metadata import Metadata
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.store.sessions.metadata import Metadata
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _EVENTS: Final = Metadata(
     -2,

@@ -9,16 +9,16 @@ from functools import lru_cache
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock, errors
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, array, bulk, integer
 from cluster.commands.management.cluster_shared import cluster_state
-from cluster.errors import CommandError
-from cluster.resp.encode import OK, array, bulk, integer
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import Session
 from cluster.slots.exports import Export
 from cluster.slots.ledger import ENDED_MAX, Entry, Phase
 from cluster.slots.migration_requests import parse_migrate_slots
 from cluster.slots.ranges import bits_to_ranges
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.node.migration.adapter import MigrationAdapter

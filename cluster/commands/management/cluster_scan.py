@@ -15,19 +15,19 @@ from typing import Final
 
 import attrs
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.native.scan_order import POSITIONS, position_of
+from cluster.base.resp.encode import array, bulk, bulk_array
 from cluster.commands.management.cluster_shared import cluster_state, parse_slot
-from cluster.errors import CommandError
-from cluster.keyspace.database import Database
-from cluster.keyspace.glob import matcher
-from cluster.native.scan_order import POSITIONS, position_of
-from cluster.resp.encode import array, bulk, bulk_array
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.scanning import visible_keys
-from cluster.sessions.session import Session
 from cluster.slots.hash_tags import pattern_slot, tag_of_slot
 from cluster.slots.hashing import SLOT_COUNT, key_slot
+from cluster.store.keyspace.database import Database
+from cluster.store.keyspace.glob import matcher
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.scanning import visible_keys
+from cluster.store.sessions.session import Session
 
 _WHOLE_SLOT_KEYS: Final = 1000
 _WHOLE_SLOT_SHARE: Final = 100

@@ -12,7 +12,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock, errors
+from cluster.base import clock, errors
+from cluster.base.compat.families import Family
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import bulk_array, error
 from cluster.commands.management.cluster_shared import (
     carry_out,
     cluster_operations,
@@ -20,17 +23,14 @@ from cluster.commands.management.cluster_shared import (
     parse_slots,
     refuse_during_migration,
 )
-from cluster.compat.families import Family
-from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations
 from cluster.gossip.nodes_conf.checkpoint import Scope, scope_of_slots
-from cluster.keyspace.strings import INT64_MAX
-from cluster.replication.replica import Replica, ReplicaState
-from cluster.replication.waits import AckWaiter
-from cluster.resp.encode import bulk_array, error
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import BlockedState, Session
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.replication.replica import Replica, ReplicaState
+from cluster.store.replication.waits import AckWaiter
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import BlockedState, Session
 
 if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect

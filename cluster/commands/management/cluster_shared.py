@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final
 
-from cluster import errors
-from cluster.errors import CommandError
-from cluster.resp.encode import OK
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.session import Session
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import ranges_to_bits
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.failover.operations import ClusterOperations

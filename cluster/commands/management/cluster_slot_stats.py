@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from cluster import errors
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import array, bulk, integer
 from cluster.commands.management.cluster_shared import cluster_state, parse_slot, subcommand_syntax_error
-from cluster.errors import CommandError
-from cluster.resp.encode import array, bulk, integer
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _LIMIT = b"ERR Limit has to lie in between 1 and 16384 (maximum number of slots)."
 

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import clock, errors
-from cluster.errors import CommandError
-from cluster.resp.encode import OK
-from cluster.sessions.blocking import may_block
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK
 from cluster.slots import migration_effects as wire
 from cluster.slots.migration_requests import parse_greeting
 from cluster.slots.ranges import NODE_ID_LENGTH
+from cluster.store.sessions.blocking import may_block
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _FINISH: Final = b"FINISH"
 _ONLY_ON_LINKS: Final = (

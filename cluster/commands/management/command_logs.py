@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.errors import CommandError
-from cluster.keyspace.strings import INT64_MAX
-from cluster.resp.encode import OK, array, bulk, bulk_array, integer
-from cluster.sessions.arguments import parse_bounded
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, array, bulk, bulk_array, integer
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.sessions.arguments import parse_bounded
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.node.monitoring.slow_log import SlowLog

@@ -13,25 +13,25 @@ from collections.abc import Callable, Iterable
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from cluster import clock, errors
+from cluster.base import clock, errors
+from cluster.base.compat.table import IN_ALL, IN_NEWER, CompatModes
+from cluster.base.errors import CommandError
+from cluster.base.machine import MACHINE
+from cluster.base.native.members import in_order
+from cluster.base.resp.encode import OK, array, bulk, error, integer, simple
 from cluster.commands.encodings import reported_encoding
 from cluster.commands.management.debug_help import HELP
 from cluster.commands.management.table_statistics import describe_database, describe_table
-from cluster.compat.table import IN_ALL, IN_NEWER, CompatModes
-from cluster.errors import CommandError
-from cluster.keyspace import digest, values
-from cluster.keyspace.effects import ReplicasOnly
-from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.keyspace.strings import INT64_MAX
-from cluster.machine import MACHINE
-from cluster.native.members import in_order
-from cluster.persistence.dump_payload import dump
-from cluster.resp.encode import OK, array, bulk, error, integer, simple
-from cluster.sessions.arguments import parse_bounded, parse_integer, read_double
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import REPLY_BUFFER_KEPT_MS, Session
+from cluster.store.keyspace import digest, values
+from cluster.store.keyspace.effects import ReplicasOnly
+from cluster.store.keyspace.hashes import HashValue
+from cluster.store.keyspace.sorted_sets import SortedSetValue
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.persistence.dump_payload import dump
+from cluster.store.sessions.arguments import parse_bounded, parse_integer, read_double
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import REPLY_BUFFER_KEPT_MS, Session
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node

@@ -8,20 +8,20 @@ from typing import Any, Final
 
 import attrs
 
-from cluster import errors
-from cluster.acl.key_names import may_read
-from cluster.acl.selectors import READ
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, array, bulk, integer
 from cluster.commands.management.cluster_shared import parse_slot
 from cluster.commands.management.top_keys import NAME_BYTES_MAX, TopKeys, is_truncated
-from cluster.errors import CommandError
-from cluster.resp.encode import OK, array, bulk, integer
-from cluster.sessions.arguments import parse_bounded
-from cluster.sessions.help import help_reply
-from cluster.sessions.metadata import Metadata, option
-from cluster.sessions.registry import command, declare_container
-from cluster.sessions.session import Session
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots, compress
+from cluster.store.acl.key_names import may_read
+from cluster.store.acl.selectors import READ
+from cluster.store.sessions.arguments import parse_bounded
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.metadata import Metadata, option
+from cluster.store.sessions.registry import command, declare_container
+from cluster.store.sessions.session import Session
 
 _NUMERIC_OPTIONS: Final = {
     b"COUNT": ("count", 64, b"ERR COUNT must be between 1 and 64"),

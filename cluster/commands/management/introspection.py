@@ -8,18 +8,18 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any, Final
 
-from cluster import errors
-from cluster.compat.table import COMPAT_MODES
-from cluster.errors import CommandError
-from cluster.keyspace.glob import matches
-from cluster.resp.encode import Encoder, array, bulk, bulk_array, integer, simple
-from cluster.secret_words import COMMANDS_WITH_SECRETS
-from cluster.sessions.documentation import docs_of
-from cluster.sessions.help import help_reply
-from cluster.sessions.key_positions import InvalidKeys, key_positions
-from cluster.sessions.modules import MODULES
-from cluster.sessions.registry import Command, command
-from cluster.sessions.session import Session
+from cluster.base import errors
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import Encoder, array, bulk, bulk_array, integer, simple
+from cluster.base.secret_words import COMMANDS_WITH_SECRETS
+from cluster.store.keyspace.glob import matches
+from cluster.store.sessions.documentation import docs_of
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.key_positions import InvalidKeys, key_positions
+from cluster.store.sessions.modules import MODULES
+from cluster.store.sessions.registry import Command, command
+from cluster.store.sessions.session import Session
 
 _KEPT_REPLIES: Final = 2048
 """The cache size, enough for all commands in both protocols. The metadata of a command never changes."""

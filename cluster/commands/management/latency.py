@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any
 
 import attrs
 
-from cluster import clock
-from cluster.errors import CommandError
-from cluster.resp.encode import EMPTY_ARRAY, array, bulk, integer
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import Command, command
-from cluster.sessions.session import Session
+from cluster.base import clock
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import EMPTY_ARRAY, array, bulk, integer
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import Command, command
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import math
 
-from cluster.compat.wording import name_and_version
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.base.compat.wording import name_and_version
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _DEFAULT_COLUMNS, _COLUMNS_MAX = 44, 1000
 _NODES_MIN, _NODES_MAX = 3, 64

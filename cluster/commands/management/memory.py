@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import errors
-from cluster.compat.table import IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, CompatModes
-from cluster.errors import CommandError
-from cluster.keyspace.database import ENTRY_BYTES
-from cluster.keyspace.values import memory_bytes
-from cluster.resp.encode import OK, bulk, integer
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import command
-from cluster.sessions.session import Session
+from cluster.base import errors
+from cluster.base.compat.table import IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, CompatModes
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, bulk, integer
+from cluster.store.keyspace.database import ENTRY_BYTES
+from cluster.store.keyspace.values import memory_bytes
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import command
+from cluster.store.sessions.session import Session
 
 _DEFAULT_SAMPLES = 5  # OBJ_COMPUTE_SIZE_DEF_SAMPLES
 _ALMOST_EMPTY_BYTES = 5 << 20

@@ -16,20 +16,20 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster import clock, errors
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, bulk_array, error, simple
 from cluster.commands.large_values import IN_ONE_PIECE, Steps, is_large
 from cluster.commands.large_values import steps as steps_of
-from cluster.errors import CommandError
-from cluster.keyspace.database import Database
-from cluster.keyspace.effects import Housekeeping
-from cluster.keyspace.expiring_hashes import has_times
-from cluster.persistence.dump_payload import dump as dump_value
-from cluster.resp.encode import OK, bulk_array, error, simple
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.blocking import may_block
-from cluster.sessions.registry import Positions, command
-from cluster.sessions.session import BlockedState, Session
 from cluster.slots.hashing import key_slot
+from cluster.store.keyspace.database import Database
+from cluster.store.keyspace.effects import Housekeeping
+from cluster.store.keyspace.expiring_hashes import has_times
+from cluster.store.persistence.dump_payload import dump as dump_value
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.blocking import may_block
+from cluster.store.sessions.registry import Positions, command
+from cluster.store.sessions.session import BlockedState, Session
 
 if TYPE_CHECKING:
     from cluster.node.clients.migrate_connections import MigrateConnections

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from cluster.errors import CommandError
-from cluster.resp.encode import EMPTY_ARRAY, array, bulk, integer
-from cluster.sessions.help import help_reply
-from cluster.sessions.modules import MODULE_VERSION, listed_modules
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import Session
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import EMPTY_ARRAY, array, bulk, integer
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.modules import MODULE_VERSION, listed_modules
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import Session
 
 
 @command("module|list")

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock, errors
-from cluster.errors import CommandError
-from cluster.keyspace.reclaim import RECLAIMER
-from cluster.replication import whole_stream
-from cluster.resp.encode import OK, bulk, bulk_array
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import Flag, command
-from cluster.sessions.session import BlockedState, Session
-from cluster.settings import encode_text
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, bulk, bulk_array
+from cluster.base.settings import encode_text
+from cluster.store.keyspace.reclaim import RECLAIMER
+from cluster.store.replication import whole_stream
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.session import BlockedState, Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

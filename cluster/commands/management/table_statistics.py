@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.keyspace.database import Database
+from cluster.store.keyspace.database import Database
 
 _NO_STATISTICS: Final = "No stats available for empty dictionaries\n"
 

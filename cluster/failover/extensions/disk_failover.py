@@ -16,7 +16,7 @@ from cluster.failover.shutdowns.graceful_shutdown import GracefulShutdown
 from cluster.failover.shutdowns.successor_search import SuccessorSearch
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
-from cluster.replication.replica import Replica
+from cluster.store.replication.replica import Replica
 
 RETRY_MS: Final = 60_000
 """A search asks each replica twice. After this time, a new search begins."""

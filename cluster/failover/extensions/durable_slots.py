@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import Todo

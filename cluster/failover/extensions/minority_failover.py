@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.base.role_gate import Change
 from cluster.failover import election, manual
 from cluster.failover.shutdowns.successor_search import ATTEMPT_MS
 from cluster.gossip.effects import LogLevel
@@ -21,7 +22,6 @@ from cluster.gossip.extensions.causes import Cause, Trigger
 from cluster.gossip.failure_detection import health
 from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.state import FOREVER_MS
-from cluster.role_gate import Change
 
 RETRY_MS: Final = 30_000
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Condition, Node
-from cluster.replication.history import Order, compare, parse_history
+from cluster.store.replication.history import Order, compare, parse_history
 
 
 def order_of(peer: Node, history: str) -> Order:

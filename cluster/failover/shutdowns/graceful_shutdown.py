@@ -2,7 +2,7 @@
 
 The master sets the STOPPING flag in its messages and sends MFSTART to a replica, which begins a manual failover
 (manual.py). Replicas that do not understand this request, such as Redis, get ``CLUSTER FAILOVER`` instead.
-successor_search.py chooses among the replicas that the role gate accepts (cluster/role_gate.py).
+successor_search.py chooses among the replicas that the role gate accepts (cluster/base/role_gate.py).
 
 The master pauses writes only when the replica asks it to. The request may arrive after the shutdown was cancelled, and
 the replica must not take over without the writes since then. Masters that stop together take turns in the order of
@@ -13,7 +13,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster import role_gate
+from cluster.base import role_gate
+from cluster.base.role_gate import Change, Facts
 from cluster.failover import election, manual
 from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
@@ -22,7 +23,6 @@ from cluster.gossip.extensions import persistence_levels, successors
 from cluster.gossip.extensions.causes import Cause, Trigger
 from cluster.gossip.nodes import Condition, Link, Node
 from cluster.gossip.wire.messages import EMPTY, Message, MessageType
-from cluster.role_gate import Change, Facts
 
 TURN_MS: Final = 2000
 """The longest wait for each master whose turn is before."""

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.base.settings import Settings
 from cluster.failover.extensions.newer_data import order_of
 from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel
@@ -21,8 +22,7 @@ from cluster.gossip.engine_context import Context
 from cluster.gossip.failure_detection.failure_detector import is_answering
 from cluster.gossip.nodes import ClusterHealth, Node
 from cluster.gossip.state import Todo
-from cluster.replication.history import Order
-from cluster.settings import Settings
+from cluster.store.replication.history import Order
 
 DEFAULT_S: Final = 7
 """This wait leaves time for an orderly end, because Docker sends SIGKILL after 10 seconds."""

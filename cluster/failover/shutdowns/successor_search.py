@@ -12,7 +12,7 @@ from typing import Final
 from cluster.failover.shutdowns.graceful_shutdown import GracefulShutdown
 from cluster.gossip.extensions.successors import has_memory
 from cluster.gossip.nodes import Node
-from cluster.replication.replica import Replica, ReplicaState
+from cluster.store.replication.replica import Replica, ReplicaState
 
 GRACE_MS: Final = 100
 """The master serves this long before its first request, so that replicas can report that they are stopping too."""

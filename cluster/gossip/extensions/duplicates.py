@@ -26,6 +26,7 @@ from typing import Final, final
 
 import attrs
 
+from cluster.base.net.hosts import without_colons
 from cluster.gossip import links, membership, outgoing
 from cluster.gossip.effects import LogLevel, StartReplication
 from cluster.gossip.engine_context import Context
@@ -34,7 +35,6 @@ from cluster.gossip.failure_detection.failure_detector import is_heard
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.state import ClusterState, Duplicate
 from cluster.gossip.wire.messages import Header, Message, MessageType, Module
-from cluster.net.hosts import without_colons
 
 SILENCE_MS: Final = 700
 """An address is vacant if its host has not acknowledged a PING for this long, beyond two measured round trips: one to

@@ -14,12 +14,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from cluster.base.net.hosts import is_loopback
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.engine_context import SAVE, Context
 from cluster.gossip.failure_detection.failure_detector import is_heard
 from cluster.gossip.nodes import Link, Node
 from cluster.gossip.wire.messages import Gossip
-from cluster.net.hosts import is_loopback
 
 CONFIRMATION_MS: Final = 1000
 """The time after a start in which a slow peer may still confirm the address of nodes.conf."""

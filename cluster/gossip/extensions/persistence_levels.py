@@ -4,7 +4,7 @@ The append-only file ranks first, by fsync policy. It is followed by save points
 snapshot at shutdown only, and last by no persistence.
 
 Every bus message carries its sender's level. A replica may replace its master sooner than in Redis only if its own
-level is at least as safe (cluster/role_gate.py).
+level is at least as safe (cluster/base/role_gate.py).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.settings import Settings
+from cluster.base.settings import Settings
 
 UNKNOWN: Final = 0
 """The persistence level of a node whose messages name none, such as Redis.

@@ -13,7 +13,7 @@ from cluster.gossip.extensions.causes import Cause, Loss, Promotion, Trigger
 from cluster.gossip.nodes import Node
 
 KEPT: Final = 8
-"""The number of records to keep. cluster/history/observer.py reads them after each save."""
+"""The number of records to keep. cluster/extensions/history/observer.py reads them after each save."""
 
 
 def cause_of_absence(node: Node) -> Cause:

@@ -18,11 +18,17 @@ import os
 import weakref
 from typing import Final
 
-from cluster.errors import ConfigError
-from cluster.files.atomic_files import may_write_in_place, remove_quietly, sync_directory, write_all, write_in_place
-from cluster.files.text_files import normalized_text
+from cluster.base.errors import ConfigError
+from cluster.base.files.atomic_files import (
+    may_write_in_place,
+    remove_quietly,
+    sync_directory,
+    write_all,
+    write_in_place,
+)
+from cluster.base.files.text_files import normalized_text
+from cluster.base.machine import MACHINE
 from cluster.gossip.nodes_conf.parser import LoadedConfig, parse
-from cluster.machine import MACHINE
 
 BLOCK_BYTES: Final = 4096
 """The size that a disk writes in one step. Content within one block is never half old and half new."""

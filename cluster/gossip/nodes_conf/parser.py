@@ -12,13 +12,12 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, NO_FLAGS, Node, NodeFlags
 from cluster.gossip.nodes_conf.serializer import FLAG_NAMES, NO_FLAGS_NAME
 from cluster.gossip.nodes_conf.variables import BY_NAME, RETIRED, Variable
 from cluster.gossip.state import ClusterState
 from cluster.gossip.wire.profiles import Profile, is_word
-from cluster.keyspace.strings import atoll
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import (
     ALL_SLOT_BITS,
@@ -29,6 +28,7 @@ from cluster.slots.ranges import (
     is_node_id,
     parse_slot_field,
 )
+from cluster.store.keyspace.strings import atoll
 
 CORRUPTED: Final = "Unrecoverable error: corrupted cluster config file."
 _FLAG_BY_NAME: Final = {name: flag for flag, name in FLAG_NAMES} | {

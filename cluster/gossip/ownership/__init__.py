@@ -6,7 +6,7 @@ replica as a result. With the extensions, four records can name the owner of a s
 1. The migration ledger (cluster/slots/ledger.py), because it is replicated and saved with the keys. A promoted or
    restarted master gives up the slots that its ledger has granted.
 2. The configuration of a durable shard, which the shard's majority decides. Its master answers a foreign claim with a
-   greater epoch, unless the claimant got the slots while the shard was down (cluster/durability/slots.py).
+   greater epoch, unless the claimant got the slots while the shard was down (cluster/extensions/durability/slots.py).
 3. Recent migrations (extensions/recent_migrations.py), because a claim sent before a migration can arrive after it.
 4. Claims on the bus, of which the greater config epoch wins, as in Redis (slot_config.py).
 

@@ -23,6 +23,8 @@ import socket
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from cluster.base.machine import MACHINE
+from cluster.base.settings import NO_TOKEN, Settings, bus_tokens
 from cluster.gossip.extensions.invitations import bus_address
 from cluster.gossip.extensions.key_reports import HAS_PROVED_KEY, VOUCHES
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, Link, NodeFlags
@@ -32,8 +34,6 @@ from cluster.gossip.transport.actions import Administrators
 from cluster.gossip.transport.member_keys import MemberKeys, as_certificate, is_certificate
 from cluster.gossip.transport.token_handshake import NONCE_BYTES, Handshake
 from cluster.gossip.wire.messages import Gossip, Header, MessageType
-from cluster.machine import MACHINE
-from cluster.settings import NO_TOKEN, Settings, bus_tokens
 
 UNPROVEN_SHOWN: Final = 10
 

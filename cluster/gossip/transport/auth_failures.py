@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from cluster.base.net.hosts import without_colons
+from cluster.base.settings import NO_TOKEN
 from cluster.gossip.effects import Log, LogLevel
-from cluster.net.hosts import without_colons
-from cluster.settings import NO_TOKEN
 
 OTHER_TOKEN: Final = "it has a different cluster-token"
 PEER_HAS_NONE: Final = "it presented no cluster-token. Redis and Valkey do not support one"

@@ -15,7 +15,7 @@ from hashlib import blake2s, sha256
 from struct import Struct
 from typing import Final, TypeAlias
 
-from cluster.errors import BusError
+from cluster.base.errors import BusError
 
 RECORD_BYTES_MAX: Final = 64 * 1024
 """The maximum payload of one record."""

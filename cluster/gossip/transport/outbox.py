@@ -13,12 +13,12 @@ from typing import Final, final
 
 import trio
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.machine import MACHINE
 from cluster.gossip.nodes import Link
 from cluster.gossip.transport.connection import Connection
 from cluster.gossip.transport.message_auth import Digests
 from cluster.gossip.transport.time_slice import TimeSlice
-from cluster.machine import MACHINE
 
 
 @final

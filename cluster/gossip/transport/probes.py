@@ -20,12 +20,12 @@ import socket
 from collections.abc import Collection
 from typing import Final
 
+from cluster.base.machine import MACHINE
+from cluster.base.settings import Settings
 from cluster.gossip.failure_detection.extensions.unresponsive_hosts import DOUBT_MS
 from cluster.gossip.nodes import Node
 from cluster.gossip.transport.sockets import begin_connection, host_bytes
 from cluster.gossip.wire.codec import FRAME_HEAD, SIGNATURE
-from cluster.machine import MACHINE
-from cluster.settings import Settings
 
 BYTES_MAX: Final = 16_000
 """The maximum number of bytes sent on one connection. It is replaced after half of them."""

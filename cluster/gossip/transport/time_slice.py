@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final, final
 
-from cluster import clock
+from cluster.base import clock
 
 SLICE_S: Final = 0.004
 UNCOUNTED_NS: Final = 1_000_000

@@ -28,8 +28,8 @@ import hmac
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.base.settings import NO_TOKEN, TOKENS_MAX
 from cluster.gossip.transport.message_auth import MAC_BYTES, MessageAuthenticator
-from cluster.settings import NO_TOKEN, TOKENS_MAX
 
 MAGIC: Final = b"HStok1"
 NONCE_BYTES: Final = 32

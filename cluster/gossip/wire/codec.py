@@ -28,7 +28,7 @@ from typing import Any, Final, final
 
 import attrs
 
-from cluster.errors import BusError
+from cluster.base.errors import BusError
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.nodes import Condition, NodeFlags
 from cluster.gossip.state import MESSAGE_TYPE_COUNT

@@ -5,9 +5,9 @@ from __future__ import annotations
 import enum
 from typing import TYPE_CHECKING, Final, final
 
+from cluster.base.native.records import field, record
 from cluster.gossip.nodes import NO_CONDITION, Condition, NodeFlags
 from cluster.gossip.wire.publish import Publish
-from cluster.native.records import field, record
 
 if TYPE_CHECKING:
     from cluster.gossip.wire.messages import Body
@@ -39,7 +39,9 @@ class MessageFlags(enum.IntFlag):
     MEET_SAVED = 2  # The same bit in a PONG: the MEET need not be repeated (invitations.py). Not in Redis.
     EXT_DATA = 4  # The body may carry ping extensions. Nodes after Redis 7.0 answer it with their own.
     WAITS_TO_STOP = 8  # From a node in its shutdown delay (failover/shutdowns/shutdown_delay.py). Not in Redis.
-    CLAIMS_ROLE = 16  # From a replica that will take over to balance the zones (bootstrap/zones.py). Not in Redis.
+    CLAIMS_ROLE = (
+        16  # From a replica that will take over to balance the zones (extensions/bootstrap/zones.py). Not in Redis.
+    )
     # To a replica whose master has been unresponsive since all stopped (cluster_shutdown.py). Not in Redis.
     VOUCHES = 32
     STOPPING = 64  # From a node that is shutting down. Redis neither sends nor reads this flag.

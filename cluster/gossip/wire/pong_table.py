@@ -28,7 +28,7 @@ from typing import Final
 
 import attrs
 
-from cluster.native.records import field
+from cluster.base.native.records import field
 
 UNIT_MS: Final = 10
 FIELD_BITS: Final = 16

@@ -9,28 +9,28 @@ import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
-from cluster.acl.access import DEFAULT_NAME
-from cluster.acl.checks import Reason
-from cluster.acl.errors import DefinitionError
-from cluster.acl.file import check_saveable, parse_users, users_text
-from cluster.acl.log import LogEntry
-from cluster.acl.users import User
-from cluster.errors import CommandError, ConfigError
-from cluster.files.atomic_files import Replacement, Step
-from cluster.files.text_files import normalized_text
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.errors import CommandError, ConfigError
+from cluster.base.files.atomic_files import Replacement, Step
+from cluster.base.files.text_files import normalized_text
+from cluster.base.machine import MACHINE
+from cluster.base.resp.encode import OK
+from cluster.base.settings import decode_text, encode_text
 from cluster.node.config.foreign_settings import advice_on_users
 from cluster.node.config.saved_users import configured_user, ignored_password_warning, lines_to_save
-from cluster.resp.encode import OK
-from cluster.sessions.channels import ChannelKind
-from cluster.settings import decode_text, encode_text
+from cluster.store.acl.access import DEFAULT_NAME
+from cluster.store.acl.checks import Reason
+from cluster.store.acl.errors import DefinitionError
+from cluster.store.acl.file import check_saveable, parse_users, users_text
+from cluster.store.acl.log import LogEntry
+from cluster.store.acl.users import User
+from cluster.store.sessions.channels import ChannelKind
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
     from cluster.node.config.rewrite import ConfText
     from cluster.node.server import Server
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.session import Session
 
 _TWO_SOURCES = (
     "Configuring Redis with users defined in redis.conf and at the same setting an ACL file path is invalid. This "

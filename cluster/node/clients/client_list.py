@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster.node.memory.client_eviction import ClientUsage
-from cluster.sessions.channels import ChannelKind
+from cluster.store.sessions.channels import ChannelKind
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client

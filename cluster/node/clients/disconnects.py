@@ -9,8 +9,8 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from cluster.errors import ProtocolError
-from cluster.resp.encode import error
+from cluster.base.errors import ProtocolError
+from cluster.base.resp.encode import error
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client

@@ -18,17 +18,17 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
-from cluster.errors import MIGRATE_CONNECTING, MIGRATE_READING, MIGRATE_WRITING
+from cluster.base import clock
+from cluster.base.errors import MIGRATE_CONNECTING, MIGRATE_READING, MIGRATE_WRITING
+from cluster.base.machine import MACHINE
+from cluster.base.unexpected_exceptions import attempt
 from cluster.gossip.transport.sockets import begin_connection
-from cluster.machine import MACHINE
 from cluster.node.threads import start_in_thread
-from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.node.timers import Timer
-    from cluster.sessions.session import ExchangeListener
+    from cluster.store.sessions.session import ExchangeListener
 
 CACHED_MAX: Final = 64
 IDLE_MS_MAX: Final = 10_000

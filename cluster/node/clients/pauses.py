@@ -10,12 +10,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster import clock
-from cluster.unexpected_exceptions import attempt
+from cluster.base import clock
+from cluster.base.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.sessions.registry import Command
+    from cluster.store.sessions.registry import Command
 
 
 class ClientPauses:

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from cluster.sessions.session import BlockedState
+from cluster.store.sessions.session import BlockedState
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client

@@ -9,19 +9,19 @@ import socket
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.resp.encode import error
+from cluster.base.resp.parser import ParserLimits
+from cluster.base.settings import encode_text
+from cluster.base.unexpected_exceptions import attempt
 from cluster.node.clients.accepting import address_of
 from cluster.node.clients.client_list import describe, flags_of
 from cluster.node.clients.connection import Client
 from cluster.node.clients.run_queue import DEFERRED
 from cluster.node.clients.totals import ClientTotals
 from cluster.node.timers import Timer
-from cluster.resp.encode import error
-from cluster.resp.parser import ParserLimits
-from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState, ReplyMode, Session
-from cluster.sessions.transactions import unwatch_all
-from cluster.settings import encode_text
-from cluster.unexpected_exceptions import attempt
+from cluster.store.sessions.session import CLIENT_UNBLOCK_KINDS, BlockedState, ReplyMode, Session
+from cluster.store.sessions.transactions import unwatch_all
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -19,7 +19,7 @@ from typing import Final, final
 
 import trio
 
-from cluster import clock
+from cluster.base import clock
 
 WORK_NS: Final = 50_000_000
 """Half a tick of the cluster bus.
@@ -51,7 +51,7 @@ class TimeSlices:
         """The CPU clock at the beginning of the current slice, or up to _CPU_READING_NS before."""
         self._next_reading_ns = 0
         self.query_slice_ms = 5
-        """The time after which a search query yields to other clients (search/long_queries.py)."""
+        """The time after which a search query yields to other clients (extensions/search/long_queries.py)."""
         self.during_break: Callable[[], object] = lambda: None
         """Called in each round of a break, to read the cluster bus while the reactor waits."""
         self._order = trio.StrictFIFOLock()

@@ -13,9 +13,9 @@ import sys
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from cluster import clock
-from cluster.errors import ConfigError
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.errors import ConfigError
+from cluster.base.machine import MACHINE
 from cluster.node.clients.listening import (
     PausedListener,
     TlsListener,
@@ -31,8 +31,8 @@ from cluster.node.process.proc_title import set_title
 from cluster.node.tls.context import contexts_for
 
 if TYPE_CHECKING:
+    from cluster.base.settings import Settings
     from cluster.node.server import Server
-    from cluster.settings import Settings
 
 _PROGRAM = "redis-cluster-node"
 """The program name that ps shows for ``python -m cluster.node``."""

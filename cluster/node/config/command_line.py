@@ -15,9 +15,9 @@ from collections.abc import Sequence
 import attrs
 
 from cluster import REDIS_VERSION
-from cluster.machine import MACHINE
-from cluster.resp.parser import split_inline
-from cluster.resp.quoting import quote
+from cluster.base.machine import MACHINE
+from cluster.base.resp.parser import split_inline
+from cluster.base.resp.quoting import quote
 
 HELP = """\
 Usage: redis-cluster-node [/path/to/redis.conf] [options] [-]

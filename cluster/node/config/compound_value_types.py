@@ -9,20 +9,11 @@ import math
 from collections.abc import Sequence
 from typing import Any, Final
 
-from cluster.errors import ConfigError
-from cluster.net.hosts import MEMBERS_MAX, parse_member
-from cluster.node.config.value_types import (
-    RewriteLine,
-    ValueType,
-    c_text,
-    lenient_integer,
-    memory_bytes,
-    memory_text,
-    signed,
-)
-from cluster.resp.parser import split_inline
-from cluster.resp.quoting import quote
-from cluster.settings import (
+from cluster.base.errors import ConfigError
+from cluster.base.net.hosts import MEMBERS_MAX, parse_member
+from cluster.base.resp.parser import split_inline
+from cluster.base.resp.quoting import quote
+from cluster.base.settings import (
     EVENT_CLASSES,
     NOTIFY_ALL,
     NOTIFY_KEY_MISS,
@@ -34,6 +25,15 @@ from cluster.settings import (
     Settings,
     decode_text,
     encode_text,
+)
+from cluster.node.config.value_types import (
+    RewriteLine,
+    ValueType,
+    c_text,
+    lenient_integer,
+    memory_bytes,
+    memory_text,
+    signed,
 )
 
 WRONG_NUMBER: Final = "wrong number of arguments"

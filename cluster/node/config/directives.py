@@ -13,8 +13,8 @@ from typing import Final
 
 import attrs
 
-from cluster.compat.table import IN_ALL, IN_NEWER, IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, CompatModes
-from cluster.net.hosts import MEMBERS_MAX
+from cluster.base.compat.table import IN_ALL, IN_NEWER, IN_REDIS, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, CompatModes
+from cluster.base.net.hosts import MEMBERS_MAX
 from cluster.node.config import checks
 from cluster.node.config.compound_value_types import (
     Addresses,

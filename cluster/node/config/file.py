@@ -16,13 +16,13 @@ from typing import Final
 
 import attrs
 
-from cluster.compat.table import COMPAT_MODES, REDIS_7_0, CompatMode
-from cluster.errors import ConfigError
-from cluster.files.text_files import normalized_text
-from cluster.machine import MACHINE
+from cluster.base.compat.table import COMPAT_MODES, REDIS_7_0, CompatMode
+from cluster.base.errors import ConfigError
+from cluster.base.files.text_files import normalized_text
+from cluster.base.machine import MACHINE
+from cluster.base.resp.parser import split_inline
+from cluster.base.settings import decode_text
 from cluster.node.config.hidden_passwords import shown_line
-from cluster.resp.parser import split_inline
-from cluster.settings import decode_text
 
 FILE_BYTES_MAX: Final = 64 << 20
 """The greatest size of a file, and of standard input. So an ``include`` of a device that never ends is refused."""

@@ -17,8 +17,8 @@ import os
 from collections.abc import Iterator
 from typing import Final
 
-from cluster import clock, system
-from cluster.machine import MACHINE
+from cluster.base import clock, system
+from cluster.base.machine import MACHINE
 
 _ATTEMPTS: Final = 100
 _PAUSE_S: Final = 0.02

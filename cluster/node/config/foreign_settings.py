@@ -11,15 +11,15 @@ import copy
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from cluster.acl.catalog import Catalog
-from cluster.acl.errors import DefinitionError, RuleError
-from cluster.acl.users import User, merge_selectors
-from cluster.compat.table import COMPAT_MODES, IN_ALL
-from cluster.errors import ConfigError
+from cluster.base.compat.table import COMPAT_MODES, IN_ALL
+from cluster.base.errors import ConfigError
+from cluster.base.settings import Settings
 from cluster.node.config.directives import BY_NAME, Directive
 from cluster.node.config.value_types import PerCompatMode
-from cluster.sessions.registry import read_records
-from cluster.settings import Settings
+from cluster.store.acl.catalog import Catalog
+from cluster.store.acl.errors import DefinitionError, RuleError
+from cluster.store.acl.users import User, merge_selectors
+from cluster.store.sessions.registry import read_records
 
 _OF_REDIS_8: Final = b"""
     aof-load-corrupt-tail-max-size array-slice-size array-sparse-kmax array-sparse-kmin backup-sealed-ttl backupdirname

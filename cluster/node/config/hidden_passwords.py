@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.secret_words import password_rule_start, secret_start
+from cluster.base.secret_words import password_rule_start, secret_start
 
 HIDDEN: Final = b"(redacted)"
 

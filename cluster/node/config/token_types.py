@@ -8,13 +8,13 @@ import stat
 from collections.abc import Sequence
 from typing import Any, Final
 
-from cluster.errors import ConfigError, reason_of
-from cluster.files.text_files import normalized_text
-from cluster.machine import MACHINE
+from cluster.base.errors import ConfigError, reason_of
+from cluster.base.files.text_files import normalized_text
+from cluster.base.machine import MACHINE
+from cluster.base.resp.quoting import quote
+from cluster.base.settings import NO_TOKEN, TOKENS_MAX, Settings, TokenFile, decode_text, encode_text
 from cluster.node.config.hidden_passwords import HIDDEN
 from cluster.node.config.value_types import RewriteLine, ValueType, c_text
-from cluster.resp.quoting import quote
-from cluster.settings import NO_TOKEN, TOKENS_MAX, Settings, TokenFile, decode_text, encode_text
 
 TOKEN_BYTES_MIN: Final = 16
 """An attacker who records a handshake can guess tokens offline, so a short token gives no protection."""

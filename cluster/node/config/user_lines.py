@@ -12,15 +12,15 @@ from __future__ import annotations
 import enum
 from typing import Final, NamedTuple
 
-from cluster.acl.access import DEFAULT_NAME
-from cluster.acl.catalog import Catalog
-from cluster.acl.errors import DefinitionError, RuleError, UnknownCommandError
-from cluster.acl.users import User, merge_selectors
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
+from cluster.base.settings import Settings, decode_text
 from cluster.node.config.foreign_settings import advice_on_users
 from cluster.node.config.hidden_passwords import shown_rule
-from cluster.sessions.registry import read_records
-from cluster.settings import Settings, decode_text
+from cluster.store.acl.access import DEFAULT_NAME
+from cluster.store.acl.catalog import Catalog
+from cluster.store.acl.errors import DefinitionError, RuleError, UnknownCommandError
+from cluster.store.acl.users import User, merge_selectors
+from cluster.store.sessions.registry import read_records
 
 DELETED: Final = b"reset"
 """As a line's only rule in the main file, it deletes a user that is defined elsewhere."""

@@ -18,11 +18,11 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.compat.table import CompatModes
-from cluster.errors import ConfigError
-from cluster.resp.parser import parse_length
-from cluster.resp.quoting import quote
-from cluster.settings import Settings, decode_text, encode_text
+from cluster.base.compat.table import CompatModes
+from cluster.base.errors import ConfigError
+from cluster.base.resp.parser import parse_length
+from cluster.base.resp.quoting import quote
+from cluster.base.settings import Settings, decode_text, encode_text
 
 INT_MAX: Final = 2**31 - 1
 INT_MIN: Final = -(2**31)

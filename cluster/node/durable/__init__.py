@@ -1,4 +1,4 @@
-"""Connects the durability engine (cluster/durability/) to the server's event loop, clients and files.
+"""Connects the durability engine (cluster/extensions/durability/) to the server's event loop, clients and files.
 
 Each event-loop iteration calls the adapter twice. ``append_marker`` adds a log marker to the replication stream before
 nodes.conf is saved, and ``store_and_acknowledge`` writes the append-only file afterwards. Replies, and PUBLISH messages

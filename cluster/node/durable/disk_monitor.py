@@ -9,10 +9,10 @@ from __future__ import annotations
 import errno
 from typing import TYPE_CHECKING, Final
 
-from cluster.persistence.aof_adapter import AofState
+from cluster.store.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
-    from cluster.durability.engine import Durability
+    from cluster.extensions.durability.engine import Durability
     from cluster.node.server import Server
 
 UNWRITTEN_BYTES_MAX: Final = 1 << 20

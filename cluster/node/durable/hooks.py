@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 
 if TYPE_CHECKING:
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.session import Session
 
 
 class ShardHooks:

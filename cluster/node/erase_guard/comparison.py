@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
 import attrs
 import trio
 
-from cluster import clock
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.machine import MACHINE
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.persistence.rdb_entries import EntryParser
 from cluster.slots.hashing import key_slot
+from cluster.store.persistence.rdb_entries import EntryParser
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node

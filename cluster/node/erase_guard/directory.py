@@ -22,10 +22,10 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from cluster.files.atomic_files import Replacement, remove_quietly
-from cluster.machine import MACHINE
-from cluster.recovery.lost_writes_file import PREFIX
-from cluster.recovery.safety_snapshots import NAME, NOTE_SUFFIX, SafetySnapshot, State, from_description
+from cluster.base.files.atomic_files import Replacement, remove_quietly
+from cluster.base.machine import MACHINE
+from cluster.store.recovery.lost_writes_file import PREFIX
+from cluster.store.recovery.safety_snapshots import NAME, NOTE_SUFFIX, SafetySnapshot, State, from_description
 
 NOTES_MAX: Final = 10
 """The number of alarms without a file that a node remembers."""

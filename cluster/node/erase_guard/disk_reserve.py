@@ -9,12 +9,12 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.machine import MACHINE
 from cluster.node.erase_guard.directory import Room, size_of
-from cluster.persistence.aof_base_writer import temporary_names
-from cluster.persistence.child import ChildKind
-from cluster.persistence.snapshot import temp_file_name
+from cluster.store.persistence.aof_base_writer import temporary_names
+from cluster.store.persistence.child import ChildKind
+from cluster.store.persistence.snapshot import temp_file_name
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 import attrs
 import trio
 
-from cluster import clock
-from cluster.errors import reason_of
-from cluster.files.atomic_files import Replacement
+from cluster.base import clock
+from cluster.base.errors import reason_of
+from cluster.base.files.atomic_files import Replacement
 from cluster.node.erase_guard.directory import PART
-from cluster.persistence.child import ChildKind, ChildReporter, ParentGone, fork_child
-from cluster.persistence.snapshot import SyncingFile, write_snapshot
+from cluster.store.persistence.child import ChildKind, ChildReporter, ParentGone, fork_child
+from cluster.store.persistence.snapshot import SyncingFile, write_snapshot
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -15,8 +15,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from cluster.sessions.session import ReplyMode
-from cluster.unexpected_exceptions import attempt
+from cluster.base.unexpected_exceptions import attempt
+from cluster.store.sessions.session import ReplyMode
 
 if TYPE_CHECKING:
     from cluster.node.execution.script_calls import ScriptRun

@@ -10,21 +10,21 @@ Each reading of the clock also shows whether the time slice is over (clients/tim
 slow, such as LPOP with a large count. So a series reads the clock after its second call, and then after every 32.
 
 After an exception other than CommandError the caller gets INTERNAL_ERROR, unless the command had begun to write. In
-that case the node exits (unexpected_exceptions.py).
+that case the node exits (base/unexpected_exceptions.py).
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, final
 
-from cluster import clock
-from cluster.compat.wording import reworded
-from cluster.errors import INTERNAL, CommandError
-from cluster.keyspace.reclaim import RECLAIMER
-from cluster.native.members import ABANDONED
-from cluster.resp.encode import error, request_bytes
-from cluster.sessions.registry import Command, Flag
-from cluster.sessions.session import CLIENT_UNBLOCK_KINDS, Session
+from cluster.base import clock
+from cluster.base.compat.wording import reworded
+from cluster.base.errors import INTERNAL, CommandError
+from cluster.base.native.members import ABANDONED
+from cluster.base.resp.encode import error, request_bytes
+from cluster.store.keyspace.reclaim import RECLAIMER
+from cluster.store.sessions.registry import Command, Flag
+from cluster.store.sessions.session import CLIENT_UNBLOCK_KINDS, Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -1,15 +1,15 @@
-"""Lets a request wait until a thread has imported the code that it needs (cluster/late_imports.py)."""
+"""Lets a request wait until a thread has imported the code that it needs (cluster/base/late_imports.py)."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.late_imports import JSON, LATE_IMPORTS, NUMPY, SEARCH, features_of_indexes, has_vector_field
-from cluster.persistence.added_types import DOCUMENT, added_type_in
-from cluster.persistence.rdb_format import RdbType
-from cluster.scripting.engine import has_lua
-from cluster.sessions.registry import Command, Flag
-from cluster.sessions.session import BlockedState
+from cluster.base.late_imports import JSON, LATE_IMPORTS, NUMPY, SEARCH, features_of_indexes, has_vector_field
+from cluster.store.persistence.added_types import DOCUMENT, added_type_in
+from cluster.store.persistence.rdb_format import RdbType
+from cluster.store.scripting.engine import has_lua
+from cluster.store.sessions.registry import Command, Flag
+from cluster.store.sessions.session import BlockedState
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.keyspace.hashes import HashValue
-from cluster.keyspace.sets import SetValue
-from cluster.keyspace.sorted_sets import SortedSetValue
-from cluster.native.members import MEMBER_TABLE
-from cluster.native.table import Table
+from cluster.base.native.members import MEMBER_TABLE
+from cluster.base.native.table import Table
+from cluster.store.keyspace.hashes import HashValue
+from cluster.store.keyspace.sets import SetValue
+from cluster.store.keyspace.sorted_sets import SortedSetValue
 
 FEW: Final = 4
 """With fewer requests at a time, prefetching costs more time than it saves."""

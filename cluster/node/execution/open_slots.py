@@ -12,11 +12,11 @@ from collections.abc import Collection
 from itertools import pairwise
 
 from cluster.gossip.state import ClusterState
-from cluster.keyspace.database import Database
-from cluster.keyspace.strings import parse_int64
-from cluster.sessions.key_positions import keys_of
-from cluster.sessions.registry import Command
-from cluster.sessions.session import Session
+from cluster.store.keyspace.database import Database
+from cluster.store.keyspace.strings import parse_int64
+from cluster.store.sessions.key_positions import keys_of
+from cluster.store.sessions.registry import Command
+from cluster.store.sessions.session import Session
 
 Doubts = Collection[tuple[int, bytes]]
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster import errors
-from cluster.errors import CommandError
+from cluster.base import errors
+from cluster.base.errors import CommandError
 from cluster.node.execution.checks import disk_error
-from cluster.scripting.flags import ScriptFlag
-from cluster.sessions.registry import Flag
-from cluster.sessions.session import Session
+from cluster.store.scripting.flags import ScriptFlag
+from cluster.store.sessions.registry import Flag
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

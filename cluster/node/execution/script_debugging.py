@@ -17,16 +17,16 @@ import signal
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NoReturn
 
-from cluster import clock
-from cluster.errors import CommandError
-from cluster.late_imports import LATE_IMPORTS, POLL_S
+from cluster.base import clock
+from cluster.base.errors import CommandError
+from cluster.base.late_imports import LATE_IMPORTS, POLL_S
+from cluster.base.resp.encode import error
 from cluster.node.execution.import_waits import ImportWaits
 from cluster.node.tls.socket import TlsSocket
-from cluster.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
-from cluster.resp.encode import error
-from cluster.scripting.engine import MISSING, LuaMissing
-from cluster.sessions.blocking import may_block
-from cluster.sessions.session import Session
+from cluster.store.persistence.child import ChildKind, ChildProcess, ChildReporter, fork_child
+from cluster.store.scripting.engine import MISSING, LuaMissing
+from cluster.store.sessions.blocking import may_block
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -153,7 +153,7 @@ class ScriptDebugging:
         engine = self._scripting.engine
         timeout_ms = self._server.settings.busy_reply_threshold or _DEFAULT_TIMEOUT_MS
         console = _Console(self._server, client)
-        from cluster.scripting.debugger import DebugSession  # noqa: PLC0415 - See process/launch.py.
+        from cluster.store.scripting.debugger import DebugSession  # noqa: PLC0415 - See process/launch.py.
 
         engine.debugger = DebugSession(
             source, console, engine.call_for_debugger, timeout_ms=timeout_ms, settings=self._server.settings

@@ -18,21 +18,22 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, final
 
-from cluster import clock, errors
-from cluster.errors import CommandError
-from cluster.keyspace.block_dict import BlockDict
-from cluster.keyspace.linked_dict import LinkedDict
-from cluster.keyspace.reclaim import RECLAIMER
-from cluster.keyspace.strings import INT64_MIN
-from cluster.late_imports import POLL_S
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.late_imports import POLL_S
+from cluster.base.resp.encode import ONE, bulk, encoders_of, error, integer
 from cluster.node.execution.busy_request import BusyRequest
 from cluster.node.execution.import_waits import awaits_import
 from cluster.node.execution.script_calls import ScriptCalls, ScriptRun
 from cluster.node.execution.script_checks import check_declared, flags_of_script, is_stale
 from cluster.node.execution.script_debugging import ScriptDebugging
-from cluster.resp.encode import ONE, bulk, encoders_of, error, integer
-from cluster.scripting.api import SHA_DIGITS, sha1_hex
-from cluster.scripting.engine import (
+from cluster.slots.hashing import key_slot
+from cluster.store.keyspace.block_dict import BlockDict
+from cluster.store.keyspace.linked_dict import LinkedDict
+from cluster.store.keyspace.reclaim import RECLAIMER
+from cluster.store.keyspace.strings import INT64_MIN
+from cluster.store.scripting.api import SHA_DIGITS, sha1_hex
+from cluster.store.scripting.engine import (
     MISSING,
     CompileError,
     Failed,
@@ -43,11 +44,10 @@ from cluster.scripting.engine import (
     Outcome,
     Reply,
 )
-from cluster.scripting.flags import HeaderError, ScriptFlag, read_script_header
-from cluster.scripting.functions import Function, FunctionStore
-from cluster.sessions.registry import Command
-from cluster.sessions.session import Session
-from cluster.slots.hashing import key_slot
+from cluster.store.scripting.flags import HeaderError, ScriptFlag, read_script_header
+from cluster.store.scripting.functions import Function, FunctionStore
+from cluster.store.sessions.registry import Command
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, final
 
-from cluster.sessions.key_positions import keys_of
-from cluster.sessions.redirections import has_foreign_data
-from cluster.sessions.registry import Command
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.routing import NO_SLOT, SEVERAL_SLOTS, build_fast_map, build_replica_map, slot_of_keys
+from cluster.store.sessions.key_positions import keys_of
+from cluster.store.sessions.redirections import has_foreign_data
+from cluster.store.sessions.registry import Command
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.session import Session
 
 
 def slot_of(cmd: Command, argv: list[bytes]) -> int:

@@ -7,14 +7,14 @@ from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from cluster.replication.unit_encoding import encode_select
-from cluster.resp.encode import request_bytes
-from cluster.sessions.key_positions import keys_of
-from cluster.sessions.registry import Command
+from cluster.base.resp.encode import request_bytes
 from cluster.slots.hashing import key_slot
+from cluster.store.replication.unit_encoding import encode_select
+from cluster.store.sessions.key_positions import keys_of
+from cluster.store.sessions.registry import Command
 
 if TYPE_CHECKING:
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.session import Session
 
 
 class SlotUsage:

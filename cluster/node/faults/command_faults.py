@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster import clock
-from cluster.errors import CommandError
-from cluster.resp.encode import array, bulk_array
-from cluster.sessions.key_positions import keys_of
-from cluster.sessions.registry import Command
-from cluster.sessions.session import BlockedState
+from cluster.base import clock
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import array, bulk_array
+from cluster.store.sessions.key_positions import keys_of
+from cluster.store.sessions.registry import Command
+from cluster.store.sessions.session import BlockedState
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client

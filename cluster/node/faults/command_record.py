@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster import clock
-from cluster.machine import MACHINE
-from cluster.resp.encode import array, bulk, integer
+from cluster.base import clock
+from cluster.base.machine import MACHINE
+from cluster.base.resp.encode import array, bulk, integer
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client

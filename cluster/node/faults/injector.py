@@ -15,8 +15,8 @@ import re
 import socket
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock, errors
-from cluster.errors import CommandError
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
 from cluster.node.clients.listening import PausedListener
 from cluster.node.faults import set_time
 from cluster.node.faults.command_faults import (
@@ -28,10 +28,10 @@ from cluster.node.faults.command_faults import (
     is_automatic_request,
 )
 from cluster.node.faults.command_record import CommandRecord
-from cluster.replication.state import LinkState
-from cluster.sessions.key_positions import keys_of
-from cluster.sessions.registry import Command
-from cluster.sessions.session import BlockedState
+from cluster.store.replication.state import LinkState
+from cluster.store.sessions.key_positions import keys_of
+from cluster.store.sessions.registry import Command
+from cluster.store.sessions.session import BlockedState
 
 _ENGINE_COMMANDS: Final = frozenset({b"suspect", b"fail", b"elect", b"forgive", b"trust", b"announce"})
 _CONTROL_NAME: Final = b"hashslot-control"

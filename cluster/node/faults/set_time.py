@@ -12,17 +12,17 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
-from cluster.errors import CommandError, ConfigError
-from cluster.keyspace.expiry import Left, expire_due
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.errors import CommandError, ConfigError
+from cluster.base.machine import MACHINE
 from cluster.node.faults.command_faults import LATE_REPLY
-from cluster.sessions.session import CLIENT_UNBLOCK_KINDS
+from cluster.store.keyspace.expiry import Left, expire_due
+from cluster.store.sessions.session import CLIENT_UNBLOCK_KINDS
 
 if TYPE_CHECKING:
+    from cluster.base.settings import Settings
     from cluster.node.monitoring.log import Log
     from cluster.node.server import Server
-    from cluster.settings import Settings
 
 VARIABLE: Final = "HASHSLOT_TEST_TIME"
 """The environment variable with the setting for the start. It counts only if enable-debug-command allows DEBUG."""

@@ -19,9 +19,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, final
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import framed_bytes, request_bytes
 from cluster.node.memory.meter import CLIENT_BYTES, names_bytes
-from cluster.resp.encode import framed_bytes, request_bytes
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client

@@ -18,7 +18,7 @@ from __future__ import annotations
 import gc
 from typing import Final
 
-from cluster import clock
+from cluster.base import clock
 
 YOUNG_CONTAINERS: Final = 2000
 """The number of additional containers since the last collection at which Python starts a new one."""

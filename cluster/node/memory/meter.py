@@ -1,8 +1,8 @@
 """Computes ``used_memory``, which ``maxmemory`` limits, without querying an allocator.
 
-It counts keys and values (native/table.py), clients and their buffers, the buffers of replication, the AOF and the
+It counts keys and values (base/native/table.py), clients and their buffers, the buffers of replication, the AOF and the
 cluster bus, script sources, tracked keys, the ACL log, search indexes, and values awaiting lazy freeing
-(keyspace/reclaim.py).
+(store/keyspace/reclaim.py).
 
 As in Redis, it excludes the program itself, Lua and OpenSSL. It also excludes replies that are sent at the end of the
 current event-loop iteration, because notifications about evicted keys would otherwise cause more evictions.
@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster import system
-from cluster.keyspace.reclaim import RECLAIMER
-from cluster.machine import MACHINE
+from cluster.base import system
+from cluster.base.machine import MACHINE
+from cluster.store.keyspace.reclaim import RECLAIMER
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.keyspace.database import ENTRY_BYTES, EXPIRY_BYTES
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
+from cluster.store.keyspace.database import ENTRY_BYTES, EXPIRY_BYTES
 
 if TYPE_CHECKING:
-    from cluster.keyspace.database import Database
     from cluster.node.server import Server
+    from cluster.store.keyspace.database import Database
 
 
 class AllocatorView:

@@ -1,7 +1,7 @@
 """Returns free memory to the operating system, which Redis leaves to jemalloc.
 
 Python returns the memory of small objects by itself. C's allocator keeps that of larger ones, and of the keys'
-slabs (native/slabs.h), until it is asked. :class:`Trimmer` asks when the resident memory without data has
+slabs (base/native/slabs.h), until it is asked. :class:`Trimmer` asks when the resident memory without data has
 grown by much.
 
 Trimming runs in slices of a quarter of a millisecond, and takes at most a twentieth of the time overall, unless the
@@ -18,8 +18,8 @@ import gc
 from collections.abc import Iterator
 from typing import Final
 
-from cluster import clock, system
-from cluster.machine import MACHINE
+from cluster.base import clock, system
+from cluster.base.machine import MACHINE
 
 _WORTH_BYTES: Final = 4 << 20
 _WORTH_SHARE: Final = 16

@@ -6,16 +6,16 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.resp.info_text import safe_name
+from cluster.base.settings import decode_text
 from cluster.commands.management.cluster_reports import info_lines
 from cluster.node.metrics.exporter_names import BEGINNINGS, beginning
 from cluster.node.metrics.page import Page, labels
 from cluster.node.monitoring.info import section_fields
-from cluster.replication.info import info_replication
-from cluster.replication.replica import Replica, ReplicaState
-from cluster.resp.info_text import safe_name
-from cluster.sessions.statistics import percentile_us
-from cluster.settings import decode_text
+from cluster.store.replication.info import info_replication
+from cluster.store.replication.replica import Replica, ReplicaState
+from cluster.store.sessions.statistics import percentile_us
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

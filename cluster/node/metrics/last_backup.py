@@ -9,9 +9,9 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
-from cluster.errors import reason_of
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.errors import reason_of
+from cluster.base.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Final
 
-from cluster.resp.info_text import safe_value
+from cluster.base.resp.info_text import safe_value
 
 SERIES_MAX: Final = 2000
 LABEL_CHARACTERS_MAX: Final = 256

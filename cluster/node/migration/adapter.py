@@ -18,8 +18,9 @@ from functools import cached_property
 from typing import TYPE_CHECKING, assert_never
 
 import cluster.node.migration.import_stream  # noqa: F401 - Compiled, so it cannot wait for import_link.py.
-from cluster import clock
-from cluster.durability.replica_acks import ReplicaAcks
+from cluster.base import clock
+from cluster.base.unexpected_exceptions import attempt
+from cluster.extensions.durability.replica_acks import ReplicaAcks
 from cluster.failover.extensions.slot_owners import SlotOwners
 from cluster.gossip.state import Todo
 from cluster.node.migration import ledger_records
@@ -27,7 +28,6 @@ from cluster.node.migration.cached_keys import invalidate_slots
 from cluster.node.migration.headroom import room_bytes
 from cluster.node.migration.held_replies import HeldReplies
 from cluster.node.migration.trimming import Trimming
-from cluster.persistence.aof_adapter import AofState
 from cluster.slots.migration_effects import (
     AppendToLedger,
     Close,
@@ -41,10 +41,10 @@ from cluster.slots.migration_effects import (
 )
 from cluster.slots.migration_engine import TICK_MS, MigrationEngine
 from cluster.slots.ranges import bits_to_slots
-from cluster.unexpected_exceptions import attempt
+from cluster.store.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
-    from cluster.durability.engine import Durability
+    from cluster.extensions.durability.engine import Durability
     from cluster.gossip.engine_context import Context
     from cluster.node.migration.export_link import ExportLinks
     from cluster.node.migration.import_link import ImportLinks

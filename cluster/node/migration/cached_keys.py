@@ -11,7 +11,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
+from cluster.base import clock
 from cluster.slots.hashing import key_slot
 from cluster.slots.ranges import bits_to_slots
 

@@ -21,9 +21,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.machine import MACHINE
+from cluster.base.resp.replies import INCOMPLETE, LINE_BYTES_MAX, InvalidReply, ReplyReader
 from cluster.gossip.transport.connecting import open_connection
-from cluster.machine import MACHINE
 from cluster.node.migration.byte_queue import ByteQueue
 from cluster.node.migration.libraries import ask_for_libraries, commands_for, conflict_with
 from cluster.node.migration.slot_writes import SlotWrites
@@ -33,12 +34,11 @@ from cluster.node.migration.valkey_replicas import wait_for_replicas
 from cluster.node.time_share import TimeShare
 from cluster.node.tls.context import encrypt_link
 from cluster.node.tls.socket import text_of
-from cluster.persistence.added_types import AddedType
-from cluster.persistence.child import ChildProcess
-from cluster.persistence.slot_snapshot import SlotSnapshotRequest, UnfitValue
-from cluster.replication.unit_encoding import encode_command
-from cluster.resp.replies import INCOMPLETE, LINE_BYTES_MAX, InvalidReply, ReplyReader
 from cluster.slots.migration_effects import ABORT, ACK, CHUNKS, REQUEST_PAUSE, SNAPSHOT_EOF, Link
+from cluster.store.persistence.added_types import AddedType
+from cluster.store.persistence.child import ChildProcess
+from cluster.store.persistence.slot_snapshot import SlotSnapshotRequest, UnfitValue
+from cluster.store.replication.unit_encoding import encode_command
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -12,9 +12,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
-from cluster.resp.encode import OK
-from cluster.sessions.session import BlockedState, Session
+from cluster.base import clock
+from cluster.base.resp.encode import OK
+from cluster.store.sessions.session import BlockedState, Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

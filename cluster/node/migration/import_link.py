@@ -15,22 +15,22 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, cast
 
-from cluster import clock
+from cluster.base import clock
 from cluster.node.clients.connection import Client
 from cluster.node.clients.input import DIVERTED_READ_BYTES
 from cluster.node.execution.checks import disk_error
 from cluster.node.migration.import_stream import SLICE_NS, ImportStream
 from cluster.node.time_share import CATCH_UP_WEIGHT, TimeShare
-from cluster.replication.feed_cron import SILENCE_MS
-from cluster.replication.replica import ReplicaState
-from cluster.replication.unit_encoding import encode_command
-from cluster.sessions.session import BlockedState
 from cluster.slots.migration_effects import ABORT, CHUNKS, SNAPSHOT_EOF
+from cluster.store.replication.feed_cron import SILENCE_MS
+from cluster.store.replication.replica import ReplicaState
+from cluster.store.replication.unit_encoding import encode_command
+from cluster.store.sessions.session import BlockedState
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.sessions.session import Session
     from cluster.slots.migration_effects import Link
+    from cluster.store.sessions.session import Session
 
 LOST: Final = "Connection lost to source"
 WAIT_MS: Final = 5

@@ -17,19 +17,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
+from cluster.base import clock
 from cluster.commands.chunks import has_indexes
 from cluster.node.clients.connection import Client
 from cluster.node.execution.checks import disk_error
 from cluster.node.execution.import_waits import awaits_import
 from cluster.node.migration.headroom import RESERVE_BYTES
 from cluster.node.migration.libraries import LIBRARY, keeps_own
-from cluster.replication.stream import StreamError, StreamParser
-from cluster.sessions.key_positions import keys_of
-from cluster.sessions.registry import Command, Flag
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.migration_effects import ABORT, ACK, FAILOVER_GRANTED, PAUSED, SNAPSHOT_EOF
 from cluster.slots.ranges import bits_to_ranges
+from cluster.store.replication.stream import StreamError, StreamParser
+from cluster.store.sessions.key_positions import keys_of
+from cluster.store.sessions.registry import Command, Flag
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

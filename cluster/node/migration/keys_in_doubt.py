@@ -16,10 +16,10 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING, Final
 from urllib.parse import quote, unquote_to_bytes
 
-from cluster.keyspace.database import Database
-from cluster.keyspace.effects import Housekeeping
 from cluster.slots.hashing import key_slot
 from cluster.slots.ledger import line_command
+from cluster.store.keyspace.database import Database
+from cluster.store.keyspace.effects import Housekeeping
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -13,8 +13,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.replication.unit_encoding import encode_command
-from cluster.scripting.flags import HeaderError, read_library_header
+from cluster.store.replication.unit_encoding import encode_command
+from cluster.store.scripting.flags import HeaderError, read_library_header
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

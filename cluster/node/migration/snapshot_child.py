@@ -14,11 +14,11 @@ import socket
 import struct
 from typing import Final
 
-from cluster.keyspace.keyspace import Keyspace
-from cluster.machine import MACHINE
-from cluster.persistence.child import ChildKind, ChildReporter, fork_child
-from cluster.persistence.slot_snapshot import SlotSnapshotRequest, UnfitValue, write_slots
-from cluster.persistence.snapshot import delay_save
+from cluster.base.machine import MACHINE
+from cluster.store.keyspace.keyspace import Keyspace
+from cluster.store.persistence.child import ChildKind, ChildReporter, fork_child
+from cluster.store.persistence.slot_snapshot import SlotSnapshotRequest, UnfitValue, write_slots
+from cluster.store.persistence.snapshot import delay_save
 
 FRAME_BYTES: Final = 128 * 1024
 """The size from which the child ends a frame."""

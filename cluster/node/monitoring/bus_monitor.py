@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.resp.encode import array, bulk, bulk_array, integer
+from cluster.extensions.history.bus_messages import Describer, Description, gossip_entries
 from cluster.failover.voting import DENIED
 from cluster.gossip.failure_detection.failure_detector import QUORUM_REACHED, may_report
 from cluster.gossip.outgoing import build_header
 from cluster.gossip.wire.messages import Fail, Gossip, Message, MessageType
-from cluster.history.bus_messages import Describer, Description, gossip_entries
-from cluster.resp.encode import array, bulk, bulk_array, integer
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Link

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.keyspace.reclaim import RECLAIMER
+from cluster.store.keyspace.reclaim import RECLAIMER
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

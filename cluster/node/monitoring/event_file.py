@@ -1,4 +1,4 @@
-"""The file with a node's last events: a line for each (cluster/history/events.py).
+"""The file with a node's last events: a line for each (cluster/extensions/history/events.py).
 
 Its name is that of nodes.conf plus ``.events``, so nodes that share a directory have different files.
 
@@ -13,8 +13,8 @@ import os
 import stat
 from typing import BinaryIO, Final
 
-from cluster.history.events import Event, decode_all
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
+from cluster.extensions.history.events import Event, decode_all
 
 SUFFIX: Final = ".events"
 BYTES_MAX: Final = 4 << 20

@@ -1,4 +1,4 @@
-"""Logs unexpected exceptions, and ends the process after those that it cannot survive (unexpected_exceptions.py).
+"""Logs unexpected exceptions, and ends the process after those that it cannot survive (base/unexpected_exceptions.py).
 
 A periodic job may fail ten times a second. An exception of the same type from the same lines of code is therefore
 logged again only after REPEAT_MS. INFO (``unexpected_error_replies``) counts every exception.
@@ -12,13 +12,13 @@ import traceback
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, NoReturn, TypeAlias
 
-from cluster import clock
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.node.monitoring.log import Log
-    from cluster.sessions.session import Session
-    from cluster.sessions.statistics import Statistics
+    from cluster.store.sessions.session import Session
+    from cluster.store.sessions.statistics import Statistics
 
     Describe: TypeAlias = Callable[[Session | None, list[bytes], list[bytes]], list[str]]
 

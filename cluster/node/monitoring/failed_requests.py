@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.resp.quoting import quote
-from cluster.sessions.key_positions import keys_of
+from cluster.base.resp.quoting import quote
+from cluster.store.sessions.key_positions import keys_of
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.session import Session
 
 _KEYS_MAX: Final = 8
 _KEY_BYTES_MAX: Final = 256

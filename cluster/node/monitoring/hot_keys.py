@@ -11,20 +11,20 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.machine import MACHINE
+from cluster.base.resp.encode import request_bytes
 from cluster.commands.management.top_keys import TopKeys, bounded_name
-from cluster.machine import MACHINE
-from cluster.resp.encode import request_bytes
-from cluster.sessions.key_positions import keys_of
-from cluster.sessions.session import CLIENT_UNBLOCK_KINDS
 from cluster.slots.hashing import key_slot
+from cluster.store.sessions.key_positions import keys_of
+from cluster.store.sessions.session import CLIENT_UNBLOCK_KINDS
 
 if TYPE_CHECKING:
     from cluster.commands.management.hot_keys import TrackingOptions
     from cluster.node.server import Server
     from cluster.node.timers import Timer
-    from cluster.sessions.registry import Command
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.registry import Command
+    from cluster.store.sessions.session import Session
 
 _TRUSTED_NS: Final = 50_000
 """Durations up to this count in full, because the CPU clock of some systems is coarse."""

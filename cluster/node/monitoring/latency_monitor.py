@@ -13,9 +13,9 @@ from typing import Final
 
 import attrs
 
-from cluster import clock
-from cluster.sessions.statistics import Statistics
-from cluster.settings import Settings
+from cluster.base import clock
+from cluster.base.settings import Settings
+from cluster.store.sessions.statistics import Statistics
 
 SAMPLES_MAX: Final = 160  # LATENCY_TS_LEN
 _AOF_EVENTS: Final = frozenset({b"aof-write", b"aof-fsync-always"})

@@ -21,11 +21,12 @@ import time
 from collections.abc import Callable
 from typing import Final, NoReturn
 
-from cluster import REDIS_VERSION, __version__, clock
-from cluster.files.atomic_files import write_all
-from cluster.machine import MACHINE
+from cluster import REDIS_VERSION, __version__
+from cluster.base import clock
+from cluster.base.files.atomic_files import write_all
+from cluster.base.machine import MACHINE
+from cluster.base.settings import Settings, decode_text, encode_text
 from cluster.node.monitoring.log_wording import reworded_line
-from cluster.settings import Settings, decode_text, encode_text
 
 DEBUG, VERBOSE, NOTICE, WARNING = range(4)
 _LEVELS: Final = {"debug": DEBUG, "verbose": VERBOSE, "notice": NOTICE, "warning": WARNING, "nothing": WARNING + 1}

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from cluster.settings import Settings
+from cluster.base.settings import Settings
 
 _WORDS: Final = {"master": "primary", "Master": "Primary", "MASTER": "PRIMARY", "Redis": "Valkey", "redis": "valkey"}
 _WORD: Final = re.compile("|".join(_WORDS))

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from cluster import clock
+from cluster.base import clock
 
 if TYPE_CHECKING:
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.session import Session
 
 ARGUMENTS_MAX = 32  # SLOWLOG_ENTRY_MAX_ARGC
 ARGUMENT_BYTES_MAX = 128  # SLOWLOG_ENTRY_MAX_STRING

@@ -7,7 +7,7 @@ from typing import Final
 
 import trio
 
-from cluster import clock
+from cluster.base import clock
 from cluster.node.monitoring.latency_monitor import LatencyMonitor
 
 REACTOR_TASK: Final = "reactor"

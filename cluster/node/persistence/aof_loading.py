@@ -19,16 +19,16 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import attrs
 
-from cluster import clock
-from cluster.errors import RdbError
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.errors import RdbError
+from cluster.base.machine import MACHINE
 from cluster.node.persistence.aof_commands import LoggedCommands, Refused
-from cluster.persistence import rdb_reader
-from cluster.persistence.aof_manifest import AofFile, FileKind
-from cluster.persistence.aof_reader import AofReader, BadFormat, EndOfFile
-from cluster.persistence.rdb_format import MAGIC, VALKEY_MAGIC
-from cluster.persistence.rdb_reader import RdbParser
-from cluster.persistence.snapshot import SAVED_POSITION_FIELD
+from cluster.store.persistence import rdb_reader
+from cluster.store.persistence.aof_manifest import AofFile, FileKind
+from cluster.store.persistence.aof_reader import AofReader, BadFormat, EndOfFile
+from cluster.store.persistence.rdb_format import MAGIC, VALKEY_MAGIC
+from cluster.store.persistence.rdb_reader import RdbParser
+from cluster.store.persistence.snapshot import SAVED_POSITION_FIELD
 
 if TYPE_CHECKING:
     from cluster.node.persistence.snapshot_loader import Loading

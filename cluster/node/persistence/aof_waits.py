@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster.errors import CommandError
-from cluster.replication.replica import ReplicaState
-from cluster.resp.encode import error
-from cluster.sessions.session import BlockedState, Session
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import error
+from cluster.store.replication.replica import ReplicaState
+from cluster.store.sessions.session import BlockedState, Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -15,12 +15,12 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cluster.errors import ConfigError
-from cluster.files.atomic_files import DATA_FILE_MODE
-from cluster.machine import MACHINE
+from cluster.base.errors import ConfigError
+from cluster.base.files.atomic_files import DATA_FILE_MODE
+from cluster.base.machine import MACHINE
 
 if TYPE_CHECKING:
-    from cluster.settings import Settings
+    from cluster.base.settings import Settings
 
 DIRECTIVES: Final = ("dir", "dbfilename", "save", "appendonly")
 """The directives that CONFIG SET can change, and that decide which files are locked."""

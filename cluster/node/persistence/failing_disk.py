@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster import clock
+from cluster.base import clock
 from cluster.failover.extensions.disk_failover import DiskFailover
 from cluster.gossip.extensions import persistence_levels
 from cluster.node.durable.disk_monitor import UNWRITTEN_BYTES_MAX
 from cluster.node.durable.hooks import ShardHooks
 from cluster.node.replication.failover_requests import request_handover
-from cluster.persistence.aof_adapter import AofState
+from cluster.store.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node

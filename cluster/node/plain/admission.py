@@ -18,16 +18,16 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster import clock, errors
-from cluster.machine import MACHINE
+from cluster.base import clock, errors
+from cluster.base.machine import MACHINE
+from cluster.base.resp.encode import error
+from cluster.base.unexpected_exceptions import attempt
 from cluster.node.clients.accepting import ACCEPTS_MAX, MAX_CLIENTS, address_of
 from cluster.node.clients.listening import RESERVED_DESCRIPTORS, PausedListener
 from cluster.node.plain.opening import Opening
 from cluster.node.plain.outage import ELECTION_MS, Outage
 from cluster.node.plain.relay import close_client
 from cluster.node.tls.login import certificate_names
-from cluster.resp.encode import error
-from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.plain.port import PlainPort

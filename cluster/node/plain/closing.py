@@ -11,8 +11,8 @@ import contextlib
 import socket
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.machine import MACHINE
 from cluster.node.plain.relay import Relay, close_client
 
 if TYPE_CHECKING:

@@ -16,8 +16,8 @@ import socket
 from collections import deque
 from typing import Final
 
-from cluster import clock
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.machine import MACHINE
 
 REUSE_DELAY_MS: Final = 100
 """The time in which the master closes its side of a connection. Until then, the kernel refuses the port."""

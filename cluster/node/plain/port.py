@@ -5,8 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
-from cluster.errors import CommandError
+from cluster.base import clock
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import error
+from cluster.base.settings import encode_text
+from cluster.base.unexpected_exceptions import attempt
 from cluster.node.monitoring.info import info_text
 from cluster.node.plain.admission import Admission
 from cluster.node.plain.closing import REVIEW_MS, Closing
@@ -15,14 +18,11 @@ from cluster.node.plain.proxied import accept_proxied
 from cluster.node.plain.replies import plain_directives, plain_field, port_of_replica
 from cluster.node.plain.roles import Roles
 from cluster.node.plain.sentinel import SentinelEmulation
-from cluster.resp.encode import error
-from cluster.settings import encode_text
 from cluster.slots.hashing import SLOT_COUNT
-from cluster.unexpected_exceptions import attempt
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.session import Session
 
 _NEEDS: Final = b"ERR The plain port needs one shard that owns all slots, but "
 NO_SLOTS: Final = (

@@ -12,20 +12,20 @@ import ipaddress
 import re
 from typing import TYPE_CHECKING, Final
 
-from cluster import errors
-from cluster.errors import CommandError
+from cluster.base import errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import simple
 from cluster.gossip.transport.sockets import prepare_connection
 from cluster.node.clients.accepting import refusal_for_remote
 from cluster.node.tls.login import log_in, named_user
-from cluster.resp.encode import simple
-from cluster.sessions.blocking import may_block
+from cluster.store.sessions.blocking import may_block
 
 if TYPE_CHECKING:
     import socket
 
+    from cluster.base.settings import Settings
     from cluster.node.clients.connection import Client
     from cluster.node.plain.port import PlainPort
-    from cluster.settings import Settings
 
 OPTION: Final = b"passed-on"
 NODE_OPTION: Final = b"node"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.session import Session
 
 _FIELDS: Final = {
     "redis_mode": "standalone",

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster import errors
-from cluster.acl.describe import rules_by_selector
-from cluster.acl.users import User
+from cluster.base import errors
+from cluster.base.resp.encode import array, bulk, bulk_array, integer
+from cluster.base.resp.info_text import safe_item
+from cluster.base.settings import encode_text
 from cluster.node.plain.sentinel_addresses import Addresses
 from cluster.node.plain.sentinel_clients import SentinelClients
 from cluster.node.plain.sentinel_commands import SentinelAnswers
 from cluster.node.plain.sentinel_events import NAME_BYTES_MAX, names_event
-from cluster.resp.encode import array, bulk, bulk_array, integer
-from cluster.resp.info_text import safe_item
-from cluster.sessions.channels import ChannelKind
-from cluster.sessions.registry import Command
-from cluster.sessions.session import Session
-from cluster.settings import encode_text
+from cluster.store.acl.describe import rules_by_selector
+from cluster.store.acl.users import User
+from cluster.store.sessions.channels import ChannelKind
+from cluster.store.sessions.registry import Command
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.node.plain.port import PlainPort

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.net.hosts import is_loopback
 from cluster.gossip.nodes import Node
-from cluster.net.hosts import is_loopback
 from cluster.node.plain.roles import Roles
 from cluster.node.plain.sentinel_events import ShardView
 from cluster.node.replication.peer_commands import PeerConnection, Reply
-from cluster.replication.replica import peer_ip
-from cluster.sessions.redirections import loopback_stand_in
+from cluster.store.replication.replica import peer_ip
+from cluster.store.sessions.redirections import loopback_stand_in
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -16,16 +16,16 @@ import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.settings import encode_text
 from cluster.gossip.nodes import Node
 from cluster.node.plain.outage import ELECTION_MS
 from cluster.node.plain.roles import UNANSWERED_MS
 from cluster.node.plain.sentinel_events import Event, ShardView, encode_message, events_between, message_heads
 from cluster.node.plain.sentinel_tap import Replay, asks_sentinel, suits_sentinel
-from cluster.sessions.channels import ChannelKind
-from cluster.sessions.registry import Command
-from cluster.sessions.session import BlockedState
-from cluster.settings import encode_text
+from cluster.store.sessions.channels import ChannelKind
+from cluster.store.sessions.registry import Command
+from cluster.store.sessions.session import BlockedState
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client

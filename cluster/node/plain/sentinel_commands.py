@@ -9,21 +9,21 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster import clock
-from cluster.compat.table import COMPAT_MODES
-from cluster.errors import CommandError
+from cluster.base import clock
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import array, bulk, bulk_array, simple
+from cluster.base.settings import encode_text
 from cluster.gossip.nodes import Node
 from cluster.gossip.state import ClusterState
 from cluster.node.plain.sentinel_addresses import Addresses
 from cluster.node.plain.sentinel_events import instance_name
 from cluster.node.sentinel.command_table import sentinel_records
-from cluster.replication.replica import peer_ip
-from cluster.resp.encode import array, bulk, bulk_array, simple
-from cluster.sessions.help import help_reply
-from cluster.sessions.metadata import Metadata
-from cluster.sessions.registry import Command, Handler
-from cluster.sessions.session import Session
-from cluster.settings import encode_text
+from cluster.store.replication.replica import peer_ip
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.metadata import Metadata
+from cluster.store.sessions.registry import Command, Handler
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

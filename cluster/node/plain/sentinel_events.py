@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
+from cluster.base.resp.encode import bulk_array
 from cluster.gossip.nodes import Node
-from cluster.keyspace.glob import matches
-from cluster.resp.encode import bulk_array
+from cluster.store.keyspace.glob import matches
 
 NAME_BYTES_MAX: Final = 64
 """No event has a longer name."""

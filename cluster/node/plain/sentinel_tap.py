@@ -12,8 +12,8 @@ import re
 from collections import deque
 from typing import Final, NamedTuple
 
+from cluster.base.resp.parser import ParserLimits, RequestParser
 from cluster.node.plain.sentinel_events import names_event
-from cluster.resp.parser import ParserLimits, RequestParser
 
 _REQUEST_BYTES_MAX: Final = 4096
 _REPLY_BYTES_MAX: Final = 64 * 1024

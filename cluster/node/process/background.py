@@ -7,16 +7,16 @@ import os
 import select
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock
-from cluster.errors import ConfigError, reason_of
-from cluster.files.atomic_files import write_all
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.errors import ConfigError, reason_of
+from cluster.base.files.atomic_files import write_all
+from cluster.base.machine import MACHINE
+from cluster.base.settings import encode_text
 from cluster.node.monitoring.log import WARNING
-from cluster.settings import encode_text
 
 if TYPE_CHECKING:
+    from cluster.base.settings import Settings
     from cluster.node.monitoring.log import Log
-    from cluster.settings import Settings
 
 DEFAULT_PID_FILE: Final = "/var/run/redis.pid"
 START_WAIT_S: Final = 60

@@ -6,7 +6,7 @@ machine, has no effect.
 
 from __future__ import annotations
 
-from cluster import system
+from cluster.base import system
 
 
 def parse_cpu_list(text: str) -> frozenset[int]:

@@ -14,13 +14,13 @@ import traceback
 from types import FrameType
 from typing import TYPE_CHECKING, Final
 
-from cluster.machine import MACHINE
-from cluster.machine.process import FAULT_SIGNALS
-from cluster.settings import encode_text
+from cluster.base.machine import MACHINE
+from cluster.base.machine.process import FAULT_SIGNALS
+from cluster.base.settings import encode_text
 
 if TYPE_CHECKING:
+    from cluster.base.settings import Settings
     from cluster.node.monitoring.log import Log
-    from cluster.settings import Settings
 
 _STANDARD_OUTPUT: Final = 1
 

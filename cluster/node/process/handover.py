@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock, role_gate
+from cluster.base import clock, role_gate
 from cluster.failover.shutdowns.successor_search import SuccessorSearch
 from cluster.gossip.extensions import persistence_levels
 from cluster.node.replication.failover_requests import request_handover

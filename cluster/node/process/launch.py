@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from cluster import __version__
-from cluster.compat.table import REDIS_7_0
-from cluster.errors import ConfigError, reason_of
-from cluster.machine import MACHINE
+from cluster.base.compat.table import REDIS_7_0
+from cluster.base.errors import ConfigError, reason_of
+from cluster.base.machine import MACHINE
 from cluster.node.clients.listening import clean_up_after_failure, listen_at_start, raise_descriptor_limit
 from cluster.node.config.command_line import HELP, NO_CHECKER, Action, LaunchOptions, parse_command_line, version_line
 from cluster.node.config.live import Config
@@ -28,7 +28,7 @@ from cluster.node.process.background import hold_standard_streams
 from cluster.node.process.signals import postpone_signals
 from cluster.node.process.supervision import Supervisor
 from cluster.node.process.system_checks import print_checks
-from cluster.sessions.registry import load_command_table, recorded_names
+from cluster.store.sessions.registry import load_command_table, recorded_names
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -37,9 +37,9 @@ IMPORTED_IF_CONFIGURED: Final = ("cluster.node.cluster_mode", "cluster.node.plai
 IMPORTED_AT_FIRST_USE: Final = (
     "cluster.node.migration.export_link",
     "cluster.node.migration.import_link",
-    "cluster.scripting.debugger",
+    "cluster.store.scripting.debugger",
 )
-"""The parts that take only milliseconds. cluster/late_imports.py has those that a thread imports."""
+"""The parts that take only milliseconds. cluster/base/late_imports.py has those that a thread imports."""
 
 
 def import_everything() -> None:

@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Final
 
-from cluster import system
-from cluster.errors import ConfigError, reason_of
+from cluster.base import system
+from cluster.base.errors import ConfigError, reason_of
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

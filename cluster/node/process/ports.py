@@ -6,7 +6,7 @@ import socket
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 from cluster.node.tls.context import contexts_for
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import sys
 
-from cluster import system
-from cluster.settings import Settings, encode_text
+from cluster.base import system
+from cluster.base.settings import Settings, encode_text
 
 
 def set_title(

@@ -9,7 +9,7 @@ from __future__ import annotations
 import signal
 from typing import TYPE_CHECKING, Final
 
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Final, Literal
 from cluster.node.process.background import daemonize, release_parent
 
 if TYPE_CHECKING:
+    from cluster.base.settings import Settings
     from cluster.node.monitoring.log import Log
-    from cluster.settings import Settings
 
 _UPSTART_JOB: Final = "UPSTART_JOB"
 _NOTIFY_SOCKET: Final = "NOTIFY_SOCKET"

@@ -11,12 +11,12 @@ import resource
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock, system
-from cluster.system import disable_huge_pages, read_setting
+from cluster.base import clock, system
+from cluster.base.system import disable_huge_pages, read_setting
 
 if TYPE_CHECKING:
+    from cluster.base.settings import Settings
     from cluster.node.monitoring.log import Log
-    from cluster.settings import Settings
 
 _MAXMEMORY_MIN: Final = 1 << 20
 

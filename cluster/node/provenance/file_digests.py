@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

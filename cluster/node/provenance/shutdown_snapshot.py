@@ -12,16 +12,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.files.atomic_files import remove_quietly
+from cluster.base.files.atomic_files import remove_quietly
+from cluster.base.machine import MACHINE
 from cluster.gossip.extensions.causes import CLUSTER_STOPPER
-from cluster.machine import MACHINE
 from cluster.node.provenance.file_digests import content_digest
-from cluster.recovery import sidecars
-from cluster.replication.replica import ReplicaState
+from cluster.store.recovery import sidecars
+from cluster.store.replication.replica import ReplicaState
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.session import Session
 
 _NOTE: Final = sidecars.ONE_START.suffix
 _OUTDATED: Final = ".outdated"

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster import role_gate
-from cluster.errors import reason_of
+from cluster.base import role_gate
+from cluster.base.errors import reason_of
 from cluster.gossip.extensions import persistence_levels
 from cluster.node.replication.peer_commands import PeerConnection, Reply
 

@@ -7,19 +7,19 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
+from cluster.base.machine import MACHINE
+from cluster.base.resp.info_text import parse_info
+from cluster.base.resp.replies import INCOMPLETE, REPLY_BYTES_MAX, InvalidReply, ReplyReader
 from cluster.gossip.transport.connecting import open_connection
-from cluster.machine import MACHINE
 from cluster.node.tls.context import encrypt_link
-from cluster.replication.unit_encoding import encode_command
-from cluster.resp.info_text import parse_info
-from cluster.resp.replies import INCOMPLETE, REPLY_BYTES_MAX, InvalidReply, ReplyReader
+from cluster.store.replication.unit_encoding import encode_command
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
 RECEIVE_BYTES = 256 * 1024
 Reply = Any
-"""A reply as resp/replies.py returns it. An error is an exception, as a value."""
+"""A reply as base/resp/replies.py returns it. An error is an exception, as a value."""
 
 
 class PeerConnection:

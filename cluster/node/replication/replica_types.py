@@ -1,4 +1,4 @@
-"""Keeps the types of persistence/added_types.py away from replicas that lack them.
+"""Keeps the types of store/persistence/added_types.py away from replicas that lack them.
 
 Such a replica would skip the commands and lose their data, or exit when loading a snapshot. So whichever comes second
 is refused: the write or the replica. Redis and Valkey do not announce their modules, so the master asks them when it
@@ -12,19 +12,19 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
+from cluster.base.settings import encode_text
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.persistence.added_types import ADDED_TYPES, AddedType, added_type_of, met_types, types_in_info
-from cluster.replication import foreign_commands
-from cluster.replication.replica import Announcement, ModuleQuery, Replica, peer_ip, replica_name
-from cluster.sessions.blocking import may_block
-from cluster.sessions.session import BlockedState
-from cluster.settings import encode_text
+from cluster.store.persistence.added_types import ADDED_TYPES, AddedType, added_type_of, met_types, types_in_info
+from cluster.store.replication import foreign_commands
+from cluster.store.replication.replica import Announcement, ModuleQuery, Replica, peer_ip, replica_name
+from cluster.store.sessions.blocking import may_block
+from cluster.store.sessions.session import BlockedState
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.replication.server_view import ReplicaSession
-    from cluster.sessions.session import Session
+    from cluster.store.replication.server_view import ReplicaSession
+    from cluster.store.sessions.session import Session
 
 QUERY_TIMEOUT_MS: Final = 2000
 """The timeout for querying a replica's modules."""

@@ -13,14 +13,15 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster import clock
-from cluster.errors import CommandError
+from cluster.base import clock
+from cluster.base.errors import CommandError
+from cluster.base.machine import MACHINE
+from cluster.base.resp.encode import error
+from cluster.base.settings import encode_text
 from cluster.gossip.transport.connecting import open_connection
-from cluster.machine import MACHINE
 from cluster.node.sentinel.connections import InstanceConnections
 from cluster.node.sentinel.scripts import ScriptProcesses
 from cluster.node.tls.context import encrypt_link
-from cluster.resp.encode import error
 from cluster.sentinel.effects import (
     Close,
     Crash,
@@ -37,12 +38,11 @@ from cluster.sentinel.effects import (
     StartScript,
 )
 from cluster.sentinel.engine import SentinelEngine
-from cluster.sessions.session import BlockedState
-from cluster.settings import encode_text
+from cluster.store.sessions.session import BlockedState
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
-    from cluster.sessions.session import Session
+    from cluster.store.sessions.session import Session
 
 CRASH_STATUS: Final = 99
 TICKS_PER_SECOND: Final = 10

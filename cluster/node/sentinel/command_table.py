@@ -7,9 +7,16 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.compat.table import COMPAT_MODES
-from cluster.sessions import documentation
-from cluster.sessions.registry import Command, CommandTable, Declaration, Handler, load_command_table, read_records
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.store.sessions import documentation
+from cluster.store.sessions.registry import (
+    Command,
+    CommandTable,
+    Declaration,
+    Handler,
+    load_command_table,
+    read_records,
+)
 
 _FROM_NODE: Final = frozenset(
     {"acl", "auth", "client", "command", "hello", "info", "ping", "psubscribe", "publish", "punsubscribe", "role"}

@@ -8,25 +8,25 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import EMPTY_ARRAY, OK, array, bulk, bulk_array, integer, simple
+from cluster.base.resp.info_text import info_line
+from cluster.base.settings import decode_text, encode_text
 from cluster.commands.management.server import shutdown
-from cluster.errors import CommandError
-from cluster.keyspace.glob import matches
 from cluster.node.monitoring.info import is_shown
 from cluster.node.sentinel.adapter import SentinelAdapter
 from cluster.node.sentinel.help import SENTINEL_HELP
 from cluster.node.sentinel.replies import Field, info_fields, instance_fields
-from cluster.resp.encode import EMPTY_ARRAY, OK, array, bulk, bulk_array, integer, simple
-from cluster.resp.info_text import info_line
 from cluster.sentinel import hello_message
 from cluster.sentinel.context import numeric_ip
 from cluster.sentinel.operations import global_options
 from cluster.sentinel.state import DataInstance, Instance, Master, Replica
-from cluster.sessions.arguments import parse_integer
-from cluster.sessions.help import help_reply
-from cluster.sessions.registry import Handler
-from cluster.sessions.session import Session
-from cluster.settings import decode_text, encode_text
+from cluster.store.keyspace.glob import matches
+from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.help import help_reply
+from cluster.store.sessions.registry import Handler
+from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.sentinel.operations import Operations

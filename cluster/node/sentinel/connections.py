@@ -16,13 +16,13 @@ import attrs
 import hiredis
 import trio
 
-from cluster import clock
-from cluster.machine import MACHINE
-from cluster.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
+from cluster.base import clock
+from cluster.base.machine import MACHINE
+from cluster.base.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
+from cluster.base.settings import encode_text
 from cluster.sentinel.effects import Close, Effect, Open, Request, Send
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import Connection
-from cluster.settings import encode_text
 
 _READ_BYTES: Final = 65_536
 REPLY_BYTES_MAX: Final = 4 << 20

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.resp.info_text import safe_item
+from cluster.base.resp.info_text import safe_item
 from cluster.sentinel.context import Context
 from cluster.sentinel.state import (
     DataInstance,

@@ -7,11 +7,11 @@ import os
 import signal
 from typing import Final
 
-from cluster import clock
-from cluster.persistence.child import EXPECTED
+from cluster.base import clock
 from cluster.sentinel.effects import Effect, StartScript
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.scripts import RETRY_STATUS
+from cluster.store.persistence.child import EXPECTED
 
 _EXEC_FAILED: Final = 2
 """The status reported for a script that could not be started. The engine does not try such a script again."""

@@ -9,9 +9,10 @@ from collections.abc import Callable
 
 import trio
 
-from cluster import __version__, clock
-from cluster.errors import ConfigError
-from cluster.machine import MACHINE
+from cluster import __version__
+from cluster.base import clock
+from cluster.base.errors import ConfigError
+from cluster.base.machine import MACHINE
 from cluster.node.clients.listening import (
     clean_up_after_failure,
     listen_at_start,

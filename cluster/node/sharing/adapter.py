@@ -12,31 +12,31 @@ import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
-from cluster import clock, errors
-from cluster.acl.checks import Reason
-from cluster.acl.passwords import is_salted
-from cluster.errors import CommandError
+from cluster.base import clock, errors
+from cluster.base.errors import CommandError
+from cluster.base.resp.encode import OK, error
+from cluster.extensions.sharing.engine import UNRESPONSIVE_PEER_MS
+from cluster.extensions.sharing.messages import SharingMessage, decode_message, encode_message
 from cluster.gossip import outgoing
 from cluster.gossip.wire.messages import SHARING_MODULE_ID, Header, MessageType, Module
 from cluster.node.sharing.libraries import SharedLibraries
 from cluster.node.sharing.users import NODE_USER, SharedUsers, is_shared
-from cluster.resp.encode import OK, error
-from cluster.sessions.blocking import may_block
-from cluster.sessions.registry import Flag
-from cluster.sessions.session import BlockedState
-from cluster.sharing.engine import UNRESPONSIVE_PEER_MS
-from cluster.sharing.messages import SharingMessage, decode_message, encode_message
+from cluster.store.acl.checks import Reason
+from cluster.store.acl.passwords import is_salted
+from cluster.store.sessions.blocking import may_block
+from cluster.store.sessions.registry import Flag
+from cluster.store.sessions.session import BlockedState
 
 if TYPE_CHECKING:
-    from cluster.acl.users import User
     from cluster.gossip.engine_context import Context
     from cluster.gossip.nodes import Link, Node
     from cluster.node.server import Server
     from cluster.node.sharing.indexes import SharedIndexes
     from cluster.node.sharing.kind import SharedKind
     from cluster.node.timers import Timer
-    from cluster.sessions.registry import Command, Handler
-    from cluster.sessions.session import Session
+    from cluster.store.acl.users import User
+    from cluster.store.sessions.registry import Command, Handler
+    from cluster.store.sessions.session import Session
 
 SPREAD_MS: Final = 2000
 """The longest time for which the reply to a change waits for other nodes."""

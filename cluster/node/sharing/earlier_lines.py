@@ -11,11 +11,11 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Final
 
-from cluster.acl.passwords import is_salted
-from cluster.files.atomic_files import Replacement
-from cluster.machine import MACHINE
+from cluster.base.files.atomic_files import Replacement
+from cluster.base.machine import MACHINE
+from cluster.extensions.sharing.records import ADOPTED, SharedRecord, Version
 from cluster.node.sharing.user_lines import PASSWORD, is_same
-from cluster.sharing.records import ADOPTED, SharedRecord, Version
+from cluster.store.acl.passwords import is_salted
 
 BYTES_MAX: Final = 8 << 20
 """With a file so large, a node records no more commands, and its next start begins anew."""

@@ -17,14 +17,14 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from cluster.errors import CommandError
-from cluster.keyspace.effects import ReplicasOnly
+from cluster.base.errors import CommandError
+from cluster.extensions.search.catalog import catalog_of
+from cluster.extensions.sharing.engine import SharingEngine
 from cluster.node.sharing import INDEXES_NAME, INDEXES_NUMBER
 from cluster.node.sharing.kind import SharedKind
-from cluster.persistence.rdb_imports import INDEXES_FIELD
-from cluster.persistence.snapshot import encode_indexes
-from cluster.search.catalog import catalog_of
-from cluster.sharing.engine import SharingEngine
+from cluster.store.keyspace.effects import ReplicasOnly
+from cluster.store.persistence.rdb_imports import INDEXES_FIELD
+from cluster.store.persistence.snapshot import encode_indexes
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

@@ -7,12 +7,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, ClassVar
 
-from cluster.errors import CommandError, ConfigError, reason_of
-from cluster.files.atomic_files import Replacement
-from cluster.machine import MACHINE
-from cluster.sharing.engine import SharingEngine
-from cluster.sharing.messages import SharingMessage, decode_file, encode_file
-from cluster.sharing.records import Changes, LimitError, SharedRecord, check_size
+from cluster.base.errors import CommandError, ConfigError, reason_of
+from cluster.base.files.atomic_files import Replacement
+from cluster.base.machine import MACHINE
+from cluster.extensions.sharing.engine import SharingEngine
+from cluster.extensions.sharing.messages import SharingMessage, decode_file, encode_file
+from cluster.extensions.sharing.records import Changes, LimitError, SharedRecord, check_size
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Link, Node

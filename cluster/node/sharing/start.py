@@ -9,9 +9,9 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from cluster.base.late_imports import LATE_IMPORTS, features_of_indexes
+from cluster.base.machine import MACHINE
 from cluster.gossip.wire.messages import SHARING_MODULE_ID, Message, MessageType, Module
-from cluster.late_imports import LATE_IMPORTS, features_of_indexes
-from cluster.machine import MACHINE
 from cluster.node.sharing import INDEXES_NAME, INDEXES_NUMBER
 
 if TYPE_CHECKING:

@@ -17,9 +17,9 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from cluster.acl.access import DEFAULT_NAME
-from cluster.acl.passwords import matches
-from cluster.sharing.records import ADOPTED, PROPOSED, SharedRecord, new_record
+from cluster.extensions.sharing.records import ADOPTED, PROPOSED, SharedRecord, new_record
+from cluster.store.acl.access import DEFAULT_NAME
+from cluster.store.acl.passwords import matches
 
 PASSWORD: Final = re.compile(rb"(?<= #)[0-9a-f]{64}")
 EDITED: Final = b"local:"

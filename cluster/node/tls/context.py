@@ -21,19 +21,19 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster.errors import ConfigError
-from cluster.machine import MACHINE
+from cluster.base.errors import ConfigError
+from cluster.base.machine import MACHINE
+from cluster.base.settings import encode_text
 from cluster.node.tls.ciphersuites import choose_ciphersuites
 from cluster.node.tls.files import fingerprint, first_ca_to_expire, leaf_certificate
 from cluster.node.tls.reasons import CERTIFICATE, LOST_REASONS, PRIVATE_KEY, reason_for
 from cluster.node.tls.resumption import ServerContext
 from cluster.node.tls.server_names import server_name_of
 from cluster.node.tls.socket import HANDSHAKE_SECONDS, TlsSocket, text_of
-from cluster.settings import encode_text
 
 if TYPE_CHECKING:
+    from cluster.base.settings import Settings
     from cluster.node.server import Server
-    from cluster.settings import Settings
 
 _VERSIONS: Final = {
     "tlsv1": (ssl.TLSVersion.TLSv1, ssl.OP_NO_TLSv1),

@@ -9,11 +9,11 @@ import os
 import re
 from typing import TYPE_CHECKING, Final
 
-from cluster.machine import MACHINE
-from cluster.net.certificates import Certificate, parse_certificate
+from cluster.base.machine import MACHINE
+from cluster.base.net.certificates import Certificate, parse_certificate
 
 if TYPE_CHECKING:
-    from cluster.settings import Settings
+    from cluster.base.settings import Settings
 
 _FILE_BYTES_MAX: Final = 16 << 20
 _PEM: Final = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----([^-]*)-----END")

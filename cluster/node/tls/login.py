@@ -6,13 +6,13 @@ import socket
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from cluster.acl.checks import Reason
 from cluster.node.tls.socket import TlsSocket
+from cluster.store.acl.checks import Reason
 
 if TYPE_CHECKING:
-    from cluster.acl.users import User
     from cluster.node.clients.connection import Client
     from cluster.node.server import Server
+    from cluster.store.acl.users import User
 
 
 def certificate_names(server: Server, sock: socket.socket) -> list[bytes]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from cluster.errors import reason_of
+from cluster.base.errors import reason_of
 
 LOST_REASONS: Final = ("PEM lib", "no certificate or crl found")
 """The texts that Python reports for every unreadable file."""

@@ -14,17 +14,17 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster import clock
-from cluster.errors import ConfigError
-from cluster.machine import MACHINE
+from cluster.base import clock
+from cluster.base.errors import ConfigError
+from cluster.base.machine import MACHINE
 from cluster.node.threads import only_in_thread
 from cluster.node.tls.context import TlsContexts
 from cluster.node.tls.files import fingerprint, named_files
 from cluster.node.tls.socket import text_of
 
 if TYPE_CHECKING:
+    from cluster.base.settings import Settings
     from cluster.node.server import Server
-    from cluster.settings import Settings
 
 RETRY_SECONDS: Final = 10
 """The longest wait after a failed reload. With a daily interval, the old certificate might not last until the next."""

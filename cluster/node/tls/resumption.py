@@ -11,8 +11,8 @@ import ssl
 import warnings
 from typing import Any
 
-from cluster import clock
-from cluster.net.certificates import end_unix_s
+from cluster.base import clock
+from cluster.base.net.certificates import end_unix_s
 
 
 class ServerContext(ssl.SSLContext):

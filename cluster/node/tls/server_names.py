@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from cluster.net.hosts import as_server_name
+from cluster.base.net.hosts import as_server_name
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

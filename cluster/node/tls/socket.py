@@ -17,7 +17,7 @@ import socket
 import ssl
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
-from cluster.errors import reason_of
+from cluster.base.errors import reason_of
 from cluster.node.tls.resumption import ServerContext
 from cluster.node.tls.stream import RECORD_BYTES, TlsStream
 

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.machine.process import Handler
+from cluster.base.machine.process import Handler
 from cluster.simulation.application import seccomp
 from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.application.scheduling import ApplicationThread, SpawnedThread, call_unpatched, caller

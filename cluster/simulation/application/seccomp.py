@@ -18,7 +18,7 @@ import sys
 import traceback
 from typing import Any, Final
 
-from cluster import system
+from cluster.base import system
 
 _ENONET: Final = 64
 _CALLS: Final = {"x86_64": (0xC000003E, (42, 44, 46, 307)), "aarch64": (0xC00000B7, (203, 206, 211, 269))}

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Callable
 from typing import Final, NoReturn
 
-from cluster.machine.process import Handler
+from cluster.base.machine.process import Handler
 from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.scheduling import ApplicationThread
 from cluster.simulation.application.sockets import descriptor_of

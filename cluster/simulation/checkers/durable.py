@@ -11,16 +11,16 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cluster.durability.records import MessageKind, decode_shard_message
-from cluster.durability.shard import MODULE_ID
+from cluster.extensions.durability.records import MessageKind, decode_shard_message
+from cluster.extensions.durability.shard import MODULE_ID
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Message, MessageType, Module
-from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.items import Item, Value, with_absence
 from cluster.simulation.machines.node import NODES_CONF, Node
 from cluster.simulation.system.files import OpenFile
 from cluster.simulation.system.network import Endpoint
+from cluster.store.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World

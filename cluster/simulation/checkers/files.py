@@ -28,7 +28,6 @@ from collections import deque
 from fnmatch import fnmatch
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cluster.persistence.aof_adapter import AofState
 from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import State, StateHistory, Versions
@@ -38,6 +37,7 @@ from cluster.simulation.clients.connection import Reply
 from cluster.simulation.clients.items import Item, with_absence
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.disk import Inode
+from cluster.store.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World

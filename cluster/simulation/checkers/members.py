@@ -12,7 +12,7 @@ from __future__ import annotations
 import itertools
 from typing import TYPE_CHECKING, Final
 
-from cluster.bootstrap.node_info import Stage
+from cluster.extensions.bootstrap.node_info import Stage
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import NODES_CONF, Node
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from cluster.durability.records import LogIntegrity
+from cluster.extensions.durability.records import LogIntegrity
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 

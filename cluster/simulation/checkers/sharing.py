@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
-from cluster.acl.file import users_text
-from cluster.sharing.messages import decode_file
+from cluster.extensions.sharing.messages import decode_file
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import NODES_CONF, Node
+from cluster.store.acl.file import users_text
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World

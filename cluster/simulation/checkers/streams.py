@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.replication.replica import Replica, ReplicaState
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
+from cluster.store.replication.replica import Replica, ReplicaState
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World

@@ -21,14 +21,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
-from cluster.persistence.aof_adapter import AofState
-from cluster.persistence.aof_manifest import manifest_name, parse_manifest
 from cluster.simulation.checkers.roles import FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.system.disk import Inode
+from cluster.store.persistence.aof_adapter import AofState
+from cluster.store.persistence.aof_manifest import manifest_name, parse_manifest
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World

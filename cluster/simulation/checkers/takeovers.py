@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from cluster.durability.records import ShardConfig
+from cluster.extensions.durability.records import ShardConfig
 from cluster.simulation.checkers.roles import TAKES_OVER_ALONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node

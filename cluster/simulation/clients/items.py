@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 import attrs
 
-from cluster.keyspace import strings
-from cluster.keyspace.packed import unpack
-from cluster.native.kernel import id_text
-from cluster.native.table import PackedValue
+from cluster.base.native.kernel import id_text
+from cluster.base.native.table import PackedValue
 from cluster.simulation.system.host import UNIX_OFFSET_MS
+from cluster.store.keyspace import strings
+from cluster.store.keyspace.packed import unpack
 
 if TYPE_CHECKING:
-    from cluster.keyspace.database import Database
     from cluster.simulation.machines.node import Node
+    from cluster.store.keyspace.database import Database
 
 Value: TypeAlias = Any
 """The content of an item, as in ``_CONTENTS``. Several keys give a tuple. None: no key of the item exists."""

@@ -9,10 +9,10 @@ import json
 from random import Random
 from typing import Final, NamedTuple, TypeAlias
 
-from cluster.documents.value import OPEN_BYTES_MIN
-from cluster.persistence.dump_payload import dump
+from cluster.extensions.documents.value import OPEN_BYTES_MIN
 from cluster.simulation.clients.connection import Word
 from cluster.simulation.clients.items import About, Expiring, Unknown, Value, hash_value
+from cluster.store.persistence.dump_payload import dump
 
 Commands: TypeAlias = list[list[Word]]
 _FAR_MS: Final = 1_800_000_000_000

@@ -10,13 +10,13 @@ import random
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
+from cluster.base.settings import Settings
 from cluster.gossip.extensions.persistence_levels import my_persistence_level
 from cluster.gossip.links import adopt_inbound
 from cluster.gossip.nodes import ClusterHealth, Link, Node, NodeFlags, new_node_id
 from cluster.gossip.state import ClusterState
 from cluster.gossip.wire.messages import Message
 from cluster.gossip.wire.pong_table import PongTable, PongTimes, members_of
-from cluster.settings import Settings
 from cluster.simulation.large.node import ThinNode
 from cluster.simulation.machines.node import BUS_PORT, PORT, address_of
 from cluster.simulation.system.host import UNIX_OFFSET_MS

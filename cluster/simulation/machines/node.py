@@ -10,9 +10,10 @@ import signal
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
-from cluster.durability.engine import Durability
-from cluster.durability.shard import Shard
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
+from cluster.base.settings import Settings
+from cluster.extensions.durability.engine import Durability
+from cluster.extensions.durability.shard import Shard
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, ClusterHealth
 from cluster.gossip.state import ClusterState
@@ -21,10 +22,9 @@ from cluster.node.migration.adapter import MigrationAdapter
 from cluster.node.monitoring.log import NOTICE
 from cluster.node.process.launch import import_everything, run_process
 from cluster.node.server import Server
-from cluster.replication.manager import Replication
-from cluster.settings import Settings
 from cluster.simulation.clients.connection import Connection, Reply, Word
 from cluster.simulation.system.host import Host
+from cluster.store.replication.manager import Replication
 
 if TYPE_CHECKING:
     from cluster.simulation.checkers.rule import Rule

@@ -6,7 +6,6 @@ import fnmatch
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.acl.file import users_text
 from cluster.admin.backups.manifest import USERS_NAME
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Item, Value
@@ -31,6 +30,7 @@ from cluster.simulation.operator.loading import (
 )
 from cluster.simulation.steps.flow import PATIENCE_MS, Steps, Wait
 from cluster.simulation.world import World
+from cluster.store.acl.file import users_text
 
 SERIES: Final = "/backups"
 """The directory of ``backup --keep``."""

@@ -17,7 +17,6 @@ from collections.abc import Callable, Iterable
 from typing import Final, TypeAlias
 
 from cluster.admin.loading.restore_plan import UNCHANGED
-from cluster.replication.replica import ReplicaState
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Expiring, Item, Value, together
 from cluster.simulation.machines.node import Node
@@ -25,6 +24,7 @@ from cluster.simulation.operator.canary_keys import Content, importers_of, keys_
 from cluster.simulation.operator.job import Job
 from cluster.simulation.system.host import UNIX_OFFSET_MS
 from cluster.simulation.world import World
+from cluster.store.replication.replica import ReplicaState
 
 KeyRule: TypeAlias = Callable[[Value, Value], Value]
 

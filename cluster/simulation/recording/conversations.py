@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import attrs
 
-from cluster.sessions.key_positions import keys_of
-from cluster.sessions.registry import Flag
 from cluster.simulation.application.call_sites import current_sites
 from cluster.simulation.machines.node import Node
 from cluster.simulation.recording.events import Event, Request, TraceKind
 from cluster.simulation.recording.resp import Error, Push, Reader, Value, is_command
 from cluster.simulation.recording.texts import joined, reply_text, word_text
 from cluster.simulation.system.network import Endpoint
+from cluster.store.sessions.key_positions import keys_of
+from cluster.store.sessions.registry import Flag
 
 if TYPE_CHECKING:
     from cluster.simulation.recording.recorder import Recording

@@ -12,7 +12,7 @@ from typing import Final
 
 import attrs
 
-from cluster.history.bus_messages import Describer
+from cluster.extensions.history.bus_messages import Describer
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.recording.anomalies import Anomaly, find_anomalies

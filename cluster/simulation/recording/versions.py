@@ -20,16 +20,16 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import attrs
 
+from cluster.base.native.table import PackedValue
 from cluster.gossip.nodes import ClusterHealth
-from cluster.keyspace import strings, values
-from cluster.keyspace.digest import EMPTY_DIGEST
-from cluster.keyspace.packed import unpack
-from cluster.native.table import PackedValue
 from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import Node
 from cluster.simulation.recording.events import Key, Request
 from cluster.simulation.system.network import Endpoint
 from cluster.slots.hashing import key_slot
+from cluster.store.keyspace import strings, values
+from cluster.store.keyspace.digest import EMPTY_DIGEST
+from cluster.store.keyspace.packed import unpack
 
 if TYPE_CHECKING:
     from cluster.simulation.recording.recorder import Recording

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import Final
 
-from cluster.bootstrap.node_info import Stage
-from cluster.durability.commits import format_ack
-from cluster.durability.members import ANSWER_MS_MAX
+from cluster.extensions.bootstrap.node_info import Stage
+from cluster.extensions.durability.commits import format_ack
+from cluster.extensions.durability.members import ANSWER_MS_MAX
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.steps.flow import Steps, Wait

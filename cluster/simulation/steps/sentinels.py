@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.replication.state import FailoverState
 from cluster.simulation.checkers.roles import RESTORE
 from cluster.simulation.clients.items import with_absence
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.steps.flow import Steps, Wait
 from cluster.simulation.steps.processes import stop
 from cluster.simulation.world import WAIT_MS_MAX, World
+from cluster.store.replication.state import FailoverState
 
 _REPEAT_MS: Final = 100
 _SNAPSHOT: Final = f"{DIR}/dump.rdb"

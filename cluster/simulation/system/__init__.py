@@ -1,4 +1,4 @@
-"""The simulated operating system. It implements the interfaces of cluster/machine, and knows nothing of Redis.
+"""The simulated operating system. It implements the interfaces of cluster/base/machine, and knows nothing of Redis.
 
 - Time and execution: ``scheduler``, ``host``, ``process``, ``threads``, ``loop``.
 - I/O: ``descriptors``, ``files`` on a ``disk``, ``sockets`` with ``keepalive`` on a ``network``, and

@@ -8,7 +8,7 @@ from __future__ import annotations
 import select
 from collections.abc import Callable
 
-from cluster import system
+from cluster.base import system
 
 
 def stay_on_one_core() -> Callable[[], None]:

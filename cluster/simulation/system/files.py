@@ -9,7 +9,7 @@ import stat
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 
-from cluster.machine.files import FileSystem, Mode, Path
+from cluster.base.machine.files import FileSystem, Mode, Path
 from cluster.simulation.system.descriptors import Descriptor, PipeEnd, os_error
 from cluster.simulation.system.disk import Inode
 from cluster.simulation.system.failing_calls import ERRORS, Call

@@ -7,7 +7,7 @@ import socket
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cluster import system
+from cluster.base import system
 from cluster.simulation.system.network import Endpoint
 
 _CHECK_MS: Final = 1000

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypeVar
 import trio
 from trio._core import _run
 
-from cluster.machine.loop import Loop, Waitable
+from cluster.base.machine.loop import Loop, Waitable
 from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, Descriptor
 from cluster.simulation.system.threads import NEVER_MS, Killed, Thread
 

@@ -16,7 +16,7 @@ import time
 from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING, Final, NoReturn, TypeVar
 
-from cluster.machine.process import Handler, Platform, Process
+from cluster.base.machine.process import Handler, Platform, Process
 from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, Console, Descriptor, os_error
 from cluster.simulation.system.files import SimulatedFiles
 from cluster.simulation.system.loop import SimulatedLoop

@@ -7,9 +7,9 @@ import socket
 from socket import socket as Socket
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from cluster import system
-from cluster.machine import MACHINE
-from cluster.machine.network import Network
+from cluster.base import system
+from cluster.base.machine import MACHINE
+from cluster.base.machine.network import Network
 from cluster.simulation.system.descriptors import READ, WRITE, Epoll, os_error
 from cluster.simulation.system.network import LOCAL_PORTS, LOOPBACK, Endpoint
 from cluster.simulation.system.threads import NEVER_MS

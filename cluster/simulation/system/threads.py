@@ -13,10 +13,10 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster import clock
-from cluster.keyspace.reclaim import RECLAIMER
-from cluster.machine import MACHINE
-from cluster.machine.loop import STACK_BYTES
+from cluster.base import clock
+from cluster.base.machine import MACHINE
+from cluster.base.machine.loop import STACK_BYTES
+from cluster.store.keyspace.reclaim import RECLAIMER
 
 if TYPE_CHECKING:
     from cluster.simulation.system.process import SimulatedProcess

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.replication.state import FailoverState
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.world import World
+from cluster.store.replication.state import FailoverState
 
 LOOK_MS: Final = 100
 PATIENCE_MS: Final = 1000

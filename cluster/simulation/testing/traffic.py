@@ -7,7 +7,6 @@ import zlib
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from cluster.sessions.key_positions import keys_of
 from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.recording.resp import Reader, is_command
@@ -15,6 +14,7 @@ from cluster.simulation.recording.texts import Passwords, shortened
 from cluster.simulation.system.network import Endpoint
 from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.world import World
+from cluster.store.sessions.key_positions import keys_of
 
 _KEPT_BYTES: Final = 200
 _SHOWN_LENGTH: Final = 80

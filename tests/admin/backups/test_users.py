@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.acl.passwords import hash_password
+from cluster.store.acl.passwords import hash_password
 from tests.support.clusters import ClusterFixture
 from tests.support.servers import OurNode
 from tools.redis_cluster_cli import main

@@ -12,14 +12,14 @@ from unittest.mock import Mock
 import attrs
 import pytest
 
-from cluster.acl.passwords import hash_password
 from cluster.admin.address import Address
 from cluster.admin.connection import ErrorReply
 from cluster.admin.inspection.doctor import examine, examine_installation, run_doctor, table
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity, gather
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import load_view
-from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
+from cluster.store.acl.passwords import hash_password
+from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import person_at
 from tests.support.servers import OurNode

@@ -14,9 +14,9 @@ from cluster.admin.inspection import history_merge
 from cluster.admin.inspection.history_merge import merge, parse_event_report
 from cluster.admin.watch.live_model import LiveModel
 from cluster.admin.watch.live_poller import Poller
+from cluster.extensions.history.events import Event, EventKind, Party, encode
+from cluster.extensions.history.wording import headline
 from cluster.gossip.extensions.causes import Cause
-from cluster.history.events import Event, EventKind, Party, encode
-from cluster.history.wording import headline
 from tests.support.history import history
 from tests.support.servers import OurNode, RealRedis
 from tests.support.waiting import eventually

@@ -12,8 +12,8 @@ import pytest
 from cluster.admin.connection import info_fields
 from cluster.admin.errors import Refused
 from cluster.admin.loading import source_snapshot
-from cluster.persistence import rdb_entries
-from tests.persistence.kernel import compiled_kernel
+from cluster.store.persistence import rdb_entries
+from tests.store.persistence.kernel import compiled_kernel
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import FAR_MS, run
 from tests.support.loading import Before, saved, tool

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.admin.loading.payloads import CannotHold, Entry, Format, sealed, shape_of
-from cluster.persistence.dump_payload import restore, version_of
-from tests.persistence.test_hash_templates import FIELDS, SELF_CONTAINED
+from cluster.store.persistence.dump_payload import restore, version_of
+from tests.store.persistence.test_hash_templates import FIELDS, SELF_CONTAINED
 
 NEWEST = {"redis_version": "8.10.0"}
 OLDER = {

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from cluster.admin.errors import Refused
-from cluster.native.rdb_strings import encode_length
+from cluster.base.native.rdb_strings import encode_length
 from cluster.slots.hashing import key_slot
-from tests.persistence.rdb_samples import rdb
+from tests.store.persistence.rdb_samples import rdb
 from tests.support.loading import saved, tool
 from tests.support.servers import OurNode
 from tools.redis_cluster_cli import main

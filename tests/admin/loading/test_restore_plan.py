@@ -17,8 +17,8 @@ from cluster.admin.loading import key_router, restore_capacity
 from cluster.admin.loading.payloads import Shape, entry_of, shape_of
 from cluster.admin.loading.restore_capacity import SampledShapes, costs_of, memory_of
 from cluster.admin.loading.restore_coverage import unlikely_gaps
-from cluster.persistence.crc64 import crc64
-from cluster.persistence.rdb_entries import Entry, EntryParser
+from cluster.store.persistence.crc64 import crc64
+from cluster.store.persistence.rdb_entries import Entry, EntryParser
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import LIBRARIES, Command, run
 from tests.support.loading import Before, saved, tool

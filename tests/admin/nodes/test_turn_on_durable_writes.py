@@ -11,8 +11,8 @@ from cluster.admin.connection import Argument, ErrorReply, Reply
 from cluster.admin.errors import ReplyError
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.view import ClusterNode
-from cluster.durability.engine import FOREIGN_NODE
-from cluster.durability.mode_changes import NOT_IN_SYNC
+from cluster.extensions.durability.engine import FOREIGN_NODE
+from cluster.extensions.durability.mode_changes import NOT_IN_SYNC
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import person_at
 

@@ -9,15 +9,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.acl.access import AccessControl
-from cluster.acl.describe import describe_user, rules_by_selector
-from cluster.acl.file import selector_text
 from cluster.admin.nodes.user_export import why_inexact
 from cluster.admin.nodes.user_rules import portable_rules
-from cluster.compat.table import COMPAT_MODES
-from cluster.sessions.key_positions import key_positions_or_none
-from cluster.sessions.registry import read_records
-from cluster.settings import Settings
+from cluster.base.compat.table import COMPAT_MODES
+from cluster.base.settings import Settings
+from cluster.store.acl.access import AccessControl
+from cluster.store.acl.describe import describe_user, rules_by_selector
+from cluster.store.acl.file import selector_text
+from cluster.store.sessions.key_positions import key_positions_or_none
+from cluster.store.sessions.registry import read_records
 from tests.support.servers import Kind, OurNode, make_server
 from tools.redis_cluster_cli import main
 

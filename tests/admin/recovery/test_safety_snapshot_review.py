@@ -14,10 +14,10 @@ from cluster.admin.address import Address
 from cluster.admin.errors import Refused
 from cluster.admin.recovery import lost_writes
 from cluster.admin.recovery.safety_snapshot_search import Listing, find_here
-from cluster.native.rdb_strings import encode_string
-from cluster.persistence.snapshot import LEDGER_FIELD
-from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
+from cluster.base.native.rdb_strings import encode_string
 from cluster.slots.ledger import Entry, Peer, Phase, format_entry
+from cluster.store.persistence.snapshot import LEDGER_FIELD
+from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import FAR_MS, LIBRARIES, run
 from tests.support.loading import saved, tool

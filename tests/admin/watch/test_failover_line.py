@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
+from cluster.extensions.history.events import Event, EventKind, Party
+from cluster.extensions.history.wording import brief
 from cluster.gossip.extensions.causes import Cause, Loss
-from cluster.history.events import Event, EventKind, Party
-from cluster.history.wording import brief
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import pytest
 
 from checks.routines.discards import Discards, keys_in, report_of_info, reported_keys
 from checks.routines.outcome import Write
-from cluster.recovery.safety_snapshots import SafetySnapshot, State
+from cluster.store.recovery.safety_snapshots import SafetySnapshot, State
 
 LOADED, WRITTEN, REPLICATED = b"{3}1", b"{3}2", b"{3}30"
 SNAPSHOT, AOF, LOST_WRITES = (f"lost-writes-20270104-090000.000-7000.{suffix}" for suffix in ("rdb", "aof", "txt"))

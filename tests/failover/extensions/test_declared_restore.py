@@ -9,8 +9,8 @@ from cluster.gossip.effects import StartReplication, StopReplication
 from cluster.gossip.nodes import ClusterHealth, Condition
 from cluster.gossip.state import Backup
 from cluster.gossip.wire.messages import MessageType
-from cluster.replication.data_files import DataFiles, Provenance
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.store.replication.data_files import DataFiles, Provenance
 from tests.support.engines import EngineHarness, logged, of_kind, sent
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.gossip.nodes import Condition, NodeFlags
 from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import EngineHarness

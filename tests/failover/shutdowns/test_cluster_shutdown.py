@@ -11,7 +11,7 @@ from cluster.failover.shutdowns.cluster_shutdown import HELD_MS, REPEAT_MS, VALI
 from cluster.gossip.effects import Effect, SaveConfig, Send
 from cluster.gossip.nodes import Condition, NodeFlags
 from cluster.gossip.wire.messages import MessageFlags, MessageType
-from cluster.replication.data_files import DataFiles
+from cluster.store.replication.data_files import DataFiles
 from tests.support.engines import TIMEOUT_MS, EngineHarness, node_id, of_kind, sent, third
 from tests.support.histories import history
 

@@ -14,7 +14,7 @@ from cluster.gossip.extensions import persistence_levels
 from cluster.gossip.links import close_link
 from cluster.gossip.nodes import Condition, Node, NodeFlags
 from cluster.gossip.wire.messages import EMPTY, MessageFlags, MessageType
-from cluster.replication.replica import Announcement, Replica, ReplicaState
+from cluster.store.replication.replica import Announcement, Replica, ReplicaState
 from tests.support.costs import counted_calls
 from tests.support.engines import EngineHarness, of_kind, receivers, sent, third
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from cluster.base.settings import Settings
 from cluster.failover.shutdowns.shutdown_delay import (
     DEFAULT_S,
     HEARING_MS,
@@ -19,7 +20,6 @@ from cluster.failover.shutdowns.shutdown_delay import (
 )
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.wire.messages import MessageFlags, MessageType
-from cluster.settings import Settings
 from tests.support.engines import MY_ID, EngineHarness, logged, node_id, sent, third
 
 LIMIT_S = 60

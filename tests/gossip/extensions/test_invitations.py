@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
 from cluster.gossip import links, membership
 from cluster.gossip.effects import OpenLink, SaveConfig
 from cluster.gossip.extensions import invitations

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from cluster.base.settings import SavePoint, Settings
 from cluster.gossip.extensions import persistence_levels
-from cluster.settings import SavePoint, Settings
 
 
 def test_persistence_level_ranks_aof_before_snapshots_before_no_persistence() -> None:

@@ -8,9 +8,9 @@ from unittest.mock import Mock
 import attrs
 import pytest
 
+from cluster.base.errors import CommandError
 from cluster.commands.management import cluster as handlers
 from cluster.commands.management.cluster_setslot import cluster_setslot
-from cluster.errors import CommandError
 from cluster.failover.operations import ClusterOperations, FailoverMode
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.nodes_conf.checkpoint import Scope

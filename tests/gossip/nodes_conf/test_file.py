@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 from cluster.gossip.nodes_conf.file import STEP_BYTES, NodesConfFile
 from cluster.gossip.nodes_conf.parser import parse
 from cluster.gossip.nodes_conf.serializer import format_nodes_conf

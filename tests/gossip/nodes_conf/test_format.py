@@ -9,8 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.compat.table import VALKEY_9_1
-from cluster.errors import ConfigError
+from cluster.base.compat.table import VALKEY_9_1
+from cluster.base.errors import ConfigError
+from cluster.base.settings import Settings
 from cluster.gossip.nodes import NO_FLAGS, Link, Node, NodeFlags
 from cluster.gossip.nodes_conf.parser import CORRUPTED, parse
 from cluster.gossip.nodes_conf.serializer import (
@@ -22,7 +23,6 @@ from cluster.gossip.nodes_conf.serializer import (
 )
 from cluster.gossip.state import ClusterState, new_state
 from cluster.gossip.wire.profiles import Profile
-from cluster.settings import Settings
 from cluster.slots.hashing import SLOT_COUNT
 
 A = "a" * 40

@@ -7,6 +7,7 @@ from pathlib import Path
 import attrs
 import pytest
 
+from cluster.base.settings import Settings
 from cluster.gossip.extensions.key_reports import HAS_PROVED_KEY, VOUCHES
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.state import new_state
@@ -14,7 +15,6 @@ from cluster.gossip.transport.admission import Admission, Credentials
 from cluster.gossip.transport.auth_failures import MEMBER_LACKS_KEY, PROTECTED_MODE
 from cluster.gossip.transport.member_keys import SUFFIX, MemberKeys, derive_key
 from cluster.gossip.wire.messages import Gossip, GossipEntry, MessageType
-from cluster.settings import Settings
 from tests.support.cluster_bus import HELLO, ME, PEER, RecordingActions, ScriptedAdministrators
 
 IP, STRANGER = "10.0.0.2", "c" * 40

@@ -10,6 +10,8 @@ import pytest
 import trio
 import trio.testing
 
+from cluster.base.machine import MACHINE
+from cluster.base.settings import Settings
 from cluster.gossip.effects import (
     CloseLink,
     LocalEffect,
@@ -24,8 +26,6 @@ from cluster.gossip.outgoing import is_large_cluster
 from cluster.gossip.transport.probes import BUS_HEAD
 from cluster.gossip.wire.codec import encode
 from cluster.gossip.wire.messages import Fail, Gossip, Message, MessageType, Publish
-from cluster.machine import MACHINE
-from cluster.settings import Settings
 from tests.support.cluster_bus import (
     DEADLINE_S,
     HELLO,
@@ -199,7 +199,7 @@ class TestOutboundLinks:
     async def test_link_with_tcp_retransmissions_is_closed_only_by_a_member_of_a_durable_shard(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr("cluster.system.is_retransmitting", lambda _sock: True)
+        monkeypatch.setattr("cluster.base.system.is_retransmitting", lambda _sock: True)
         async with running(tmp_path) as bench:
             with socket.create_server(("127.0.0.1", 0)) as listener:
                 link = bench.engine.outbound()
@@ -225,7 +225,7 @@ class TestOutboundLinks:
                 bench.say(OpenLink(link, "127.0.0.1", listener.getsockname()[1]))
                 await until(lambda: link.delivers)
 
-                monkeypatch.setattr("cluster.system.is_retransmitting", lambda _sock: True)
+                monkeypatch.setattr("cluster.base.system.is_retransmitting", lambda _sock: True)
 
                 await until(lambda: not link.delivers)
 

@@ -13,7 +13,7 @@ import pytest
 import trio
 import trio.testing
 
-from cluster import clock
+from cluster.base import clock
 from cluster.gossip.effects import (
     Log,
     LogLevel,

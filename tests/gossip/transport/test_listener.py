@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 import trio
 
+from cluster.base.settings import Settings
 from cluster.gossip.effects import OpenLink, Send
 from cluster.gossip.transport import listener
 from cluster.gossip.transport.message_auth import MAC_BYTES
 from cluster.gossip.transport.probes import BUS_HEAD
 from cluster.gossip.transport.token_handshake import GREETING_BYTES, NONCE_BYTES, TOKEN_REQUIRED_REPLY, Handshake
 from cluster.gossip.wire.messages import Message, MessageType, Publish
-from cluster.settings import Settings
 from tests.support.cluster_bus import (
     HELLO,
     HELLO_BYTES,

@@ -12,11 +12,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from cluster.base.machine.network import Network
+from cluster.base.settings import Settings
 from cluster.gossip.transport import probes
 from cluster.gossip.transport.probes import Probe
 from cluster.gossip.wire.codec import FrameDecoder
-from cluster.machine.network import Network
-from cluster.settings import Settings
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.linux  # Only Linux tells which bytes are confirmed.

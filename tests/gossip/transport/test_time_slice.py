@@ -13,7 +13,7 @@ import pytest
 import trio
 import trio.testing
 
-from cluster import clock
+from cluster.base import clock
 from cluster.gossip.effects import OpenLink, Send
 from cluster.gossip.transport import time_slice
 from cluster.gossip.transport.connection import READ_BYTES, Connection

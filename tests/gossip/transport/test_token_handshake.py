@@ -7,11 +7,11 @@ import os
 
 import pytest
 
-from cluster.errors import BusError
+from cluster.base.errors import BusError
+from cluster.base.settings import NO_TOKEN
 from cluster.gossip.transport.auth_failures import LINES_MAX, LOG_PERIOD_MS, OTHER_TOKEN, RECENT_MS, AuthFailures
 from cluster.gossip.transport.message_auth import RECORD_BYTES_MAX, Digests, MessageAuthenticator
 from cluster.gossip.transport.token_handshake import NONCE_BYTES, TOKEN_REQUIRED, Handshake, Outcome
-from cluster.settings import NO_TOKEN
 
 A, B, C = b"a" * 16, b"b" * 16, b"c" * 16
 

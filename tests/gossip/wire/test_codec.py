@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.errors import BusError
+from cluster.base.errors import BusError
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.wire.codec import HEADER_BYTES, MAX_PACKET_BYTES, Discarded, FrameDecoder, decode, encode
 from cluster.gossip.wire.messages import (

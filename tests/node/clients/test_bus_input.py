@@ -10,10 +10,10 @@ import pytest
 import trio
 import trio.testing
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.machine import MACHINE
 from cluster.failover.engine import ClusterEngine
 from cluster.gossip.nodes_conf.parser import parse
-from cluster.machine import MACHINE
 from cluster.node.clients.input import READ_BYTES
 from cluster.node.clients.reactor import TIME_SLICE_NS
 from cluster.node.cluster_mode import ClusterAdapter

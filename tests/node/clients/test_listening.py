@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from cluster.base.settings import Settings
 from cluster.node.clients.listening import clean_up_after_failure, listen_at_start, listen_on_tcp, remove_unix_socket
 from cluster.node.monitoring.log import Log
-from cluster.settings import Settings
 from tests.support.ports import lease_port
 from tests.support.sessions import ServerHarness
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from cluster.base.resp.parser import split_inline
+from cluster.base.settings import Settings, decode_text, encode_text
 from cluster.node.config.hidden_passwords import shown_line
 from cluster.node.config.live import Config
 from cluster.node.monitoring.log import Log
-from cluster.resp.parser import split_inline
-from cluster.settings import Settings, decode_text, encode_text
 
 
 def quiet_config(**changes: object) -> Config:

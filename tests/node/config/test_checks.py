@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import CommandError, ConfigError
+from cluster.base.errors import CommandError, ConfigError
+from cluster.base.settings import Settings
 from cluster.node.config.checks import check_whole
-from cluster.settings import Settings
 from tests.node.config.config_support import loaded
 
 

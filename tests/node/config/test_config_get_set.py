@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import CommandError, ConfigError
+from cluster.base.errors import CommandError, ConfigError
+from cluster.base.settings import SavePoint
 from cluster.node.config.live import Config
-from cluster.settings import SavePoint
 from tests.node.config.config_support import in_directory, quiet_config
 
 __all__ = ["in_directory"]

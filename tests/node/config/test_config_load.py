@@ -9,13 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
+from cluster.base.settings import MasterAddress, SavePoint, Settings
 from cluster.node.config.command_line import LaunchOptions
 from cluster.node.config.directives import BY_NAME
 from cluster.node.config.live import INCLUDE_DEPTH_MAX, Config
 from cluster.node.config.rewrite import ConfText
 from cluster.node.monitoring.log import Log
-from cluster.settings import MasterAddress, SavePoint, Settings
 from tests.node.config.config_support import in_directory, loaded, quiet_config
 
 __all__ = ["in_directory"]

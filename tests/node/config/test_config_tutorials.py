@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from cluster.base.settings import MasterAddress
 from cluster.node.config.command_line import LaunchOptions
 from cluster.node.config.live import Config
-from cluster.settings import MasterAddress
 from tests.node.config.config_support import in_directory
 
 __all__ = ["in_directory"]

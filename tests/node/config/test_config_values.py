@@ -7,11 +7,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
+from cluster.base.resp.parser import split_inline
+from cluster.base.settings import MasterAddress, OutputBufferLimit, SavePoint, Settings, encode_text
 from cluster.node.config.directives import BY_NAME, LATER_NAMES, TABLE, Directive
 from cluster.node.config.value_types import c_text, lenient_integer, memory_bytes, memory_text, signed
-from cluster.resp.parser import split_inline
-from cluster.settings import MasterAddress, OutputBufferLimit, SavePoint, Settings, encode_text
 from tests.node.config.config_support import quiet_config
 
 GB = 1 << 30

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
+from cluster.base.resp.parser import split_inline
+from cluster.base.resp.quoting import quote
+from cluster.base.settings import decode_text, encode_text
 from cluster.node.config import file as config_file
-from cluster.resp.parser import split_inline
-from cluster.resp.quoting import quote
-from cluster.settings import decode_text, encode_text
 
 
 @given(st.binary())

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster import system
-from cluster.errors import CommandError
-from cluster.machine import MACHINE
+from cluster.base import system
+from cluster.base.errors import CommandError
+from cluster.base.machine import MACHINE
 from cluster.node.config.command_line import LaunchOptions, parse_command_line
 from cluster.node.config.live import Config
 from cluster.node.sentinel import configuration

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 from cluster.node.config.live import Config
 from cluster.node.config.rewrite import ConfText
 from tests.node.config.config_support import loaded, quiet_config

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
 from cluster.node.config.command_line import parse_command_line
 from cluster.node.config.directives import BY_NAME, Flag
 from cluster.node.config.live import Config

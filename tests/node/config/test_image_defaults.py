@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import CommandError, ConfigError
+from cluster.base.errors import CommandError, ConfigError
 from cluster.node.clients.accepting import refusal_for_remote
 from cluster.node.config.command_line import parse_command_line
 from cluster.node.config.live import Config

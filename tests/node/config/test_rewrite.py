@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import CommandError
+from cluster.base.errors import CommandError
+from cluster.base.settings import MasterAddress
 from cluster.node.config.live import Config
 from cluster.node.config.rewrite import SIGNATURE, ConfText, replace_file
-from cluster.settings import MasterAddress
 from tests.node.config.config_support import in_directory, quiet_config
 from tests.support.disk_faults import fail
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.acl.users import User
+from cluster.store.acl.users import User
 from tests.node.config.config_support import in_directory
 from tests.support.sessions import ServerHarness
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import CommandError, ConfigError
-from cluster.settings import NO_TOKEN, bus_tokens
+from cluster.base.errors import CommandError, ConfigError
+from cluster.base.settings import NO_TOKEN, bus_tokens
 from tests.node.config.config_support import loaded, quiet_config
 from tests.support.sessions import ServerHarness
 

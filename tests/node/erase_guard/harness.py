@@ -5,10 +5,10 @@ from __future__ import annotations
 import io
 from collections.abc import Callable
 
-from cluster.persistence.rdb_entries import EntryParser
-from cluster.recovery.safety_snapshots import SafetySnapshot, State, listed_in
 from cluster.simulation.machines.node import DIR, Configuration, Node
 from cluster.simulation.world import World
+from cluster.store.persistence.rdb_entries import EntryParser
+from cluster.store.recovery.safety_snapshots import SafetySnapshot, State, listed_in
 
 LIMIT_MS = 30_000
 SLOT = 3300

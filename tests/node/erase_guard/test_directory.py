@@ -18,7 +18,7 @@ from cluster.node.erase_guard.directory import (
     remove,
 )
 from cluster.node.erase_guard.disk_reserve import next_file_bytes
-from cluster.recovery.safety_snapshots import Reason, SafetySnapshot, State
+from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 
 NOW_S = 1_800_000_000
 PLENTY = 1 << 40

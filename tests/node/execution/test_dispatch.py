@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from cluster import clock
+from cluster.base import clock
 from cluster.commands.management.server import reset_statistics
 from cluster.node.replication.master_stream import MasterStream
 from tests.support.fake_clock import FakeClock

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.native.members import MemberTable
+from cluster.base.native.members import MemberTable
 from cluster.node.execution import lookahead
 from tests.support.sessions import ServerHarness
 

@@ -8,8 +8,8 @@ from functools import partial
 
 import pytest
 
+from cluster.base.errors import TRYAGAIN
 from cluster.commands.management.cluster_reports import Reporter, topology
-from cluster.errors import TRYAGAIN
 from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.nodes_conf.serializer import node_line
 from cluster.gossip.state import ClusterState, new_state

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import READONLY
+from cluster.base.errors import READONLY
 from cluster.node.faults.command_record import FILE_NAME
 from tests.support.sessions import HarnessClient, ServerHarness
 

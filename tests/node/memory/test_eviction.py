@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from cluster import clock
+from cluster.base import clock
 from cluster.node.clients.connection import Client
 from cluster.node.memory.eviction import time_limit_us
-from cluster.replication.replica import Announcement, Replica, ReplicaState
-from tests.persistence.kernel import with_kernel
+from cluster.store.replication.replica import Announcement, Replica, ReplicaState
+from tests.store.persistence.kernel import with_kernel
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode

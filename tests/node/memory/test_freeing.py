@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from cluster import system
-from cluster.keyspace import reclaim
-from cluster.keyspace.reclaim import LARGE, RECLAIMER
+from cluster.base import system
 from cluster.node.memory.trimming import Trimmer
+from cluster.store.keyspace import reclaim
+from cluster.store.keyspace.reclaim import LARGE, RECLAIMER
 from tests.support.fake_clock import FakeClock
 from tests.support.servers import OurNode
 from tests.support.sessions import HarnessClient, ServerHarness
@@ -120,7 +120,7 @@ def test_a_trim_runs_in_slices_and_the_next_waits_unless_the_data_has_halved(
 
 
 FRAGMENTED_HEAP = """
-from cluster import system
+from cluster.base import system
 values = [b"x" * (6000 + number % 7) for number in range(8000)]
 values = values[:4000:10] + values[-1:]
 sizes = [system.resident_bytes()[1]]
@@ -142,7 +142,7 @@ def test_free_memory_returns_in_small_steps_that_spare_live_values() -> None:
 
 ALLOCATED_IN_A_THREAD = """
 import threading
-from cluster import system
+from cluster.base import system
 system.use_single_arena()
 values = [None] * 4000
 def fill():
@@ -167,7 +167,7 @@ def test_memory_returns_from_threads_and_from_a_mapped_heap(tunables: str, monke
 
 
 OLDEST_FIRST = """
-from cluster import system
+from cluster.base import system
 from cluster.node.memory.trimming import Trimmer
 trimmer, values = Trimmer(), [None] * 6000
 for number in range(6000):

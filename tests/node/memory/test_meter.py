@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from cluster.keyspace.lists import ListValue
-from tests.persistence.kernel import with_kernel
+from cluster.store.keyspace.lists import ListValue
+from tests.store.persistence.kernel import with_kernel
 from tests.support.costs import allocated_bytes, traced_memory
 from tests.support.sessions import HarnessClient, ServerHarness
 

@@ -15,7 +15,7 @@ from random import Random
 
 import pytest
 
-from cluster.keyspace.reclaim import RECLAIMER
+from cluster.store.keyspace.reclaim import RECLAIMER
 from tests.support.costs import traced_memory
 from tests.support.differential import grammar
 from tests.support.differential.vocabulary import Request

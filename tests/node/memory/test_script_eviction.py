@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.scripting import engine
-from cluster.scripting.api import sha1_hex
+from cluster.store.scripting import engine
+from cluster.store.scripting.api import sha1_hex
 from tests.node.memory.test_eviction import fill, limit_to, used
 from tests.support.sessions import HarnessClient, ServerHarness
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster import clock
+from cluster.base import clock
 from cluster.node.migration.cached_keys import KEYS_AT_ONCE, invalidate_slots
 from cluster.slots.hashing import key_slot
 from tests.support.fake_clock import FakeClock

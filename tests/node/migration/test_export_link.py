@@ -13,14 +13,14 @@ from typing import Any
 import pytest
 import trio
 
+from cluster.base.resp.encode import bulk
+from cluster.base.resp.replies import INCOMPLETE, ReplyReader
+from cluster.base.settings import OutputBufferLimit
 from cluster.node.migration import export_link
 from cluster.node.migration.adapter import MigrationAdapter
 from cluster.node.migration.export_link import ExportLinks
-from cluster.persistence.child import ChildProcess
-from cluster.resp.encode import bulk
-from cluster.resp.replies import INCOMPLETE, ReplyReader
-from cluster.settings import OutputBufferLimit
 from cluster.slots.migration_effects import Link
+from cluster.store.persistence.child import ChildProcess
 from tests.support.sessions import ServerHarness
 from tests.support.waiting import PATIENCE
 from tests.support.wire import encode

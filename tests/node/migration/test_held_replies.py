@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from cluster import clock
+from cluster.base import clock
 from cluster.node.migration.held_replies import WAIT_MS, HeldReplies
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness

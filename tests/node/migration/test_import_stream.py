@@ -9,18 +9,18 @@ from typing import Any
 
 import pytest
 
-from cluster.compat.table import IN_ALL
+from cluster.base.compat.table import IN_ALL
+from cluster.base.resp.replies import ReplyReader
+from cluster.base.unexpected_exceptions import reraise
 from cluster.node.migration.headroom import room_bytes
 from cluster.node.migration.import_stream import OUT_OF_MEMORY, UNLISTED_WRITES, ImportStream
 from cluster.node.migration.libraries import commands_for
 from cluster.node.migration.slot_writes import SlotWrites
-from cluster.persistence.chunks import chunk_command
-from cluster.persistence.slot_snapshot import SlotSnapshotRequest, write_slots
-from cluster.resp.replies import ReplyReader
 from cluster.slots.hashing import key_slot
 from cluster.slots.migration_effects import Link
-from cluster.unexpected_exceptions import reraise
-from tests.persistence.kernel import with_kernel
+from cluster.store.persistence.chunks import chunk_command
+from cluster.store.persistence.slot_snapshot import SlotSnapshotRequest, write_slots
+from tests.store.persistence.kernel import with_kernel
 from tests.support.differential.changes import REQUESTS
 from tests.support.sessions import ServerHarness
 from tests.support.wire import Argument, encode

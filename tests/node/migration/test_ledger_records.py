@@ -6,9 +6,9 @@ import io
 
 import pytest
 
-from cluster.errors import RdbError
-from cluster.persistence.rdb_reader import RdbParser, RdbSink, load_slices
+from cluster.base.errors import RdbError
 from cluster.slots.ledger import ENTRY_PREFIX
+from cluster.store.persistence.rdb_reader import RdbParser, RdbSink, load_slices
 from tests.support.clusters import key_slot
 from tests.support.servers import OurNode
 from tests.support.waiting import eventually

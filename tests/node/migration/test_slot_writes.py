@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster.keyspace.effects import Housekeeping
+from cluster.base.unexpected_exceptions import reraise
 from cluster.node.migration.slot_writes import LATE_WRITE, MIXED_WRITE, SlotWrites
-from cluster.persistence.function_payload import dump_libraries
 from cluster.slots.hashing import key_slot
 from cluster.slots.migration_effects import Link
-from cluster.unexpected_exceptions import reraise
+from cluster.store.keyspace.effects import Housekeeping
+from cluster.store.persistence.function_payload import dump_libraries
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from cluster import clock
+from cluster.base import clock
 from cluster.commands.management.top_keys import KEYS_MAX, NAME_BYTES_MAX, TOTAL_BYTES_MAX, TopKeys, bounded_name
 from cluster.node.monitoring import hot_keys
 from tests.support.sessions import HarnessClient, ServerHarness

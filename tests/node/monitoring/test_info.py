@@ -6,11 +6,11 @@ import sys
 
 import pytest
 
+from cluster.base.settings import Settings
 from cluster.node.monitoring.info import human
 from cluster.node.monitoring.latency_monitor import SAMPLES_MAX, LatencyMonitor
-from cluster.sessions.registry import LATENCY_BUCKETS
-from cluster.sessions.statistics import Statistics, percentile_us
-from cluster.settings import Settings
+from cluster.store.sessions.registry import LATENCY_BUCKETS
+from cluster.store.sessions.statistics import Statistics, percentile_us
 from tests.support.replication import follow, in_sync
 from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness
@@ -144,7 +144,7 @@ def test_spikes_below_the_threshold_are_not_kept() -> None:
 def test_only_the_last_samples_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:
     monitor = LatencyMonitor(Settings(latency_monitor_threshold=1), Statistics(lambda *_: None))
     now_ms = 1_000_000
-    monkeypatch.setattr("cluster.clock.system_unix_ms", lambda: now_ms)
+    monkeypatch.setattr("cluster.base.clock.system_unix_ms", lambda: now_ms)
     for number in range(SAMPLES_MAX + 5):
         now_ms = 1_000_000 + 1000 * number
         monitor.note(b"fork", 1000 * (SAMPLES_MAX + 5 - number))

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from cluster import __version__
+from cluster.base.settings import Settings
 from cluster.node.monitoring.log import Log, log_mode, log_start, logo
-from cluster.settings import Settings
 from tests.support.servers import OurNode
 
 # 2026-11-20 15:26:39.091 UTC

@@ -13,10 +13,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.errors import ConfigError
-from cluster.native.rdb_strings import encode_length
+from cluster.base.errors import ConfigError
+from cluster.base.native.rdb_strings import encode_length
 from cluster.node.persistence.aof_loading import LoadResult, load_slices
-from cluster.persistence.aof_manifest import Manifest
+from cluster.store.persistence.aof_manifest import Manifest
 from tests.support.examples import examples
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode

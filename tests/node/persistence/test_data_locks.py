@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
+from cluster.base.settings import Settings
 from cluster.node.persistence.data_locks import DataLocks
 from cluster.node.replication.snapshot_receiver import TemporaryFile
-from cluster.settings import Settings
 from cluster.simulation.machines.node import DIR
 from cluster.simulation.world import World
-from tests.persistence.rdb_samples import rdb
+from tests.store.persistence.rdb_samples import rdb
 from tests.support.servers import OurNode, StartFailure
 from tests.support.wire import ReplyError
 

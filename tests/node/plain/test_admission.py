@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster import clock, system
+from cluster.base import clock, system
 from cluster.node.clients import accepting
 from cluster.node.plain import admission
 from cluster.node.plain.link_ports import REUSE_DELAY_MS, LinkPorts

@@ -11,8 +11,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster import system
-from cluster.errors import ConfigError
+from cluster.base import system
+from cluster.base.errors import ConfigError
+from cluster.base.settings import Settings
 from cluster.node.clients.listening import RESERVED_DESCRIPTORS
 from cluster.node.config.checks import check_whole
 from cluster.node.plain import admission
@@ -22,7 +23,6 @@ from cluster.node.plain.relay import Relay
 from cluster.node.plain.roles import Roles
 from cluster.node.plain.sentinel_tap import Tap
 from cluster.node.tls.context import contexts_for
-from cluster.settings import Settings
 from tests.support.certificates import shared_certificates
 from tests.support.sessions import ServerHarness
 

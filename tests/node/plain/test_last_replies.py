@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster import system
+from cluster.base import system
 from tests.support.sessions import HarnessClient, ServerHarness
 from tests.support.wire import encode
 

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from cluster.node.plain.port import OPEN_SLOTS
-from cluster.sessions.registry import load_command_table
+from cluster.store.sessions.registry import load_command_table
 from tests.support.clusters import key_slot, meet
 from tests.support.loading import tool
 from tests.support.ports import lease_port

@@ -46,7 +46,7 @@ def test_a_segmentation_fault_is_reported_in_a_rotated_log(tmp_path: Path) -> No
 
 FIRST_PROCESS = """if True:
     import ctypes, os, signal, sys, time
-    from cluster.machine import MACHINE
+    from cluster.base.machine import MACHINE
     from cluster.node.__main__ import main
     from cluster.node.process import launch, start
 

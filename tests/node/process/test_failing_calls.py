@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
+from cluster.base.settings import Settings
 from cluster.node.clients import listening
 from cluster.node.clients.listening import raise_descriptor_limit
 from cluster.node.monitoring.log import Log
-from cluster.settings import Settings
 from tests.support.clusters import meet
 from tests.support.failing_calls import FailingNode
 from tests.support.servers import REPOSITORY, OurNode

@@ -64,7 +64,7 @@ def test_no_late_import_needs_a_compiled_module(tmp_path, port, is_cluster):
         def import_the_rest(settings, _log):
             before = set(sys.modules)
             names = [name for name in launch.IMPORTED_AT_FIRST_USE if settings.cluster_enabled or "migr" not in name]
-            for package in ("cluster.search", "cluster.documents", "cluster.node.sharing"):
+            for package in ("cluster.extensions.search", "cluster.extensions.documents", "cluster.node.sharing"):
                 path = importlib.import_module(package).__path__
                 names += [module.name for module in pkgutil.walk_packages(path, f"{package}.")]
             for name in names:
@@ -77,7 +77,7 @@ def test_no_late_import_needs_a_compiled_module(tmp_path, port, is_cluster):
     words = ("--port", port, "--logfile", "log", "--cluster-enabled", "yes" if is_cluster else "no")
     with run_python(code, *words, cwd=tmp_path) as node:
         late = {f"{name.replace('.', '/')}.py" for name in node.communicate()[0].split()}
-    assert "cluster/search/catalog.py" in late
+    assert "cluster/extensions/search/catalog.py" in late
     assert late & {path.relative_to(PACKAGE.parent).as_posix() for path in compiled_files()} == set()
 
 

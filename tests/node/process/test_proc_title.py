@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from cluster.base.settings import Settings
 from cluster.node.process.proc_title import expand_title
-from cluster.settings import Settings
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 
@@ -48,7 +48,7 @@ def test_where_the_server_listens() -> None:
 def test_the_title_is_seen_by_others() -> None:
     """The test uses a separate process. Long titles overwrite the memory of the environment, which must stay intact."""
     program = (
-        "import sys, os, ctypes; from cluster.settings import Settings\n"
+        "import sys, os, ctypes; from cluster.base.settings import Settings\n"
         "from cluster.node.process.proc_title import set_title\n"
         "for template in ('{title} {listen-addr}', '', 'x' * 100_000):\n"
         "    assert set_title(Settings(proc_title_template=template), title='node')\n"

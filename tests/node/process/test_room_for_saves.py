@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster import system
-from cluster.machine import MACHINE
+from cluster.base import system
+from cluster.base.machine import MACHINE
 from tests.support.sessions import ServerHarness
 
 MIB = 1 << 20

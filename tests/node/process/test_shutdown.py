@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster import clock
+from cluster.base import clock
 from cluster.node.execution import scripts
 from cluster.node.process.shutdown import ShutdownOptions
 from cluster.sentinel import hello_message

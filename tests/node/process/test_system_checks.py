@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.base.settings import Settings
 from cluster.node.monitoring.log import Log
 from cluster.node.process import system_checks
 from cluster.node.process.system_checks import (
@@ -17,7 +18,6 @@ from cluster.node.process.system_checks import (
     warn_of_backlog,
     warn_of_small_maxmemory,
 )
-from cluster.settings import Settings
 from tests.support.real_servers import require_real_redis
 from tests.support.servers import REPOSITORY
 
@@ -114,7 +114,7 @@ def test_huge_pages_are_kept_away_or_warned_of(tmp_path: Path, monkeypatch: pyte
 @pytest.mark.linux
 def test_a_node_does_without_huge_pages_where_they_are_forced() -> None:
     code = (
-        "from cluster.system import disable_huge_pages as disable; import ctypes;"
+        "from cluster.base.system import disable_huge_pages as disable; import ctypes;"
         "print(disable(), ctypes.CDLL(None).prctl(42, 0, 0, 0, 0))"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, cwd=REPOSITORY, check=True)

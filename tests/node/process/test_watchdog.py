@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from cluster import clock
+from cluster.base import clock
 from cluster.node.cron import Cron
 from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness

@@ -15,7 +15,7 @@ from cluster.node.provenance.aof_checkpoints import (
     bounds_after_loss,
     parse_checkpoints,
 )
-from cluster.recovery import sidecars
+from cluster.store.recovery import sidecars
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -11,7 +11,7 @@ from typing import Any
 import attrs
 import pytest
 
-from cluster.native.listpack_entries import encode_listpack
+from cluster.base.native.listpack_entries import encode_listpack
 from cluster.node.provenance import ignored_files
 from cluster.node.provenance.ignored_files import (
     Directory,
@@ -20,15 +20,15 @@ from cluster.node.provenance.ignored_files import (
     Note,
     is_snapshot_superseded,
 )
-from cluster.persistence.rdb_format import RdbType
-from cluster.recovery import safety_snapshots, sidecars
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
-from tests.durability.harness import ShardHarness
-from tests.persistence.compact_samples import stored
-from tests.persistence.rdb_samples import rdb
-from tests.persistence.test_added_types import of_module
+from cluster.store.persistence.rdb_format import RdbType
+from cluster.store.recovery import safety_snapshots, sidecars
+from tests.extensions.durability.harness import ShardHarness
+from tests.store.persistence.compact_samples import stored
+from tests.store.persistence.rdb_samples import rdb
+from tests.store.persistence.test_added_types import of_module
 from tests.support.servers import OurNode, RealRedis, StartFailure
 
 DUMP = f"{DIR}/dump.rdb"

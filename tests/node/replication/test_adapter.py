@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.replication.effects import AnswerWait, AttachReplica, PauseWrites, SendSnapshotFile
-from cluster.replication.replica import Announcement, Replica, ReplicaState
-from cluster.replication.waits import AckWaiter
-from cluster.settings import MasterAddress
+from cluster.base.settings import MasterAddress
+from cluster.store.replication.effects import AnswerWait, AttachReplica, PauseWrites, SendSnapshotFile
+from cluster.store.replication.replica import Announcement, Replica, ReplicaState
+from cluster.store.replication.waits import AckWaiter
 from tests.support.sessions import ServerHarness
 
 

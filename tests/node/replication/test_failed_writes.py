@@ -13,11 +13,11 @@ from unittest.mock import Mock
 import pytest
 import trio
 
-from cluster.keyspace.database import Database
-from cluster.late_imports import LATE_IMPORTS
+from cluster.base.late_imports import LATE_IMPORTS
 from cluster.node.replication import master_stream
-from cluster.persistence.dump_payload import checksum
-from cluster.replication.effects import SendToMaster
+from cluster.store.keyspace.database import Database
+from cluster.store.persistence.dump_payload import checksum
+from cluster.store.replication.effects import SendToMaster
 from tests.support.fake_clock import FakeClock
 from tests.support.replay import LaggingReplica
 from tests.support.sessions import NodeExited, ServerHarness
@@ -128,13 +128,13 @@ def break_imports(patch: pytest.MonkeyPatch) -> None:
     import_module = importlib.import_module
 
     def failing(name: str) -> Any:
-        if name in ("cluster.documents.writing", "cluster.search.vectors"):
+        if name in ("cluster.extensions.documents.writing", "cluster.extensions.search.vectors"):
             raise OSError("Too many open files")
         return import_module(name)
 
     patch.setattr(LATE_IMPORTS, "_imported", set())
     patch.setattr(importlib, "import_module", failing)
-    patch.setattr("cluster.scripting.engine.lua51", None)
+    patch.setattr("cluster.store.scripting.engine.lua51", None)
 
 
 _NEED_CODE = {

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from cluster.node.replication.lost_writes import _header, _lines, _write
-from cluster.recovery.lost_writes_file import parse
-from cluster.replication import lost_writes
-from cluster.replication.lost_writes import LostStream, count_writes
-from tests.replication.fakes import command
-from tests.replication.test_lost_writes import own_stream
+from cluster.store.recovery.lost_writes_file import parse
+from cluster.store.replication import lost_writes
+from cluster.store.replication.lost_writes import LostStream, count_writes
+from tests.store.replication.fakes import command
+from tests.store.replication.test_lost_writes import own_stream
 from tests.support.costs import allocated_bytes
 
 

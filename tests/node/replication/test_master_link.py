@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from cluster.node.replication.master_link import ReplicaLink
-from cluster.replication.link import SnapshotHeader
+from cluster.store.replication.link import SnapshotHeader
 from tests.support.sessions import ServerHarness
 
 

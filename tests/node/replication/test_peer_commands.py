@@ -10,7 +10,7 @@ import trio
 
 from cluster.node.replication import peer_commands
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.replication.lost_writes import _parse
+from cluster.store.replication.lost_writes import _parse
 from tests.support.sessions import ServerHarness
 
 

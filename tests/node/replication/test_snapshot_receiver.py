@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from cluster.node.replication import snapshot_receiver
-from cluster.persistence.aof_adapter import AofState
+from cluster.store.persistence.aof_adapter import AofState
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode
 

@@ -14,7 +14,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.errors import CommandError, ConfigError
+from cluster.base.errors import CommandError, ConfigError
+from cluster.base.settings import Settings, decode_text, encode_text
 from cluster.node.config.live import Config
 from cluster.node.monitoring.log import Log
 from cluster.node.sentinel import configuration
@@ -22,7 +23,6 @@ from cluster.sentinel import directives, info
 from cluster.sentinel.effects import LookUp
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import SentinelState
-from cluster.settings import Settings, decode_text, encode_text
 from tests.support.examples import examples
 
 MY_ID = "sentinel myid " + "a" * 40

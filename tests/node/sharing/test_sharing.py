@@ -9,8 +9,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.acl.describe import describe_user
-from cluster.acl.passwords import SALT_BYTES, hash_password, salted
 from cluster.gossip.wire.messages import MessageType
 from cluster.node.tls.login import log_in
 from cluster.simulation.checkers.sharing import USERS_FILE
@@ -19,6 +17,8 @@ from cluster.simulation.machines.node import NODES_CONF, PLAIN_PORT, PORT, Node
 from cluster.simulation.steps.sharing import library
 from cluster.simulation.story import perform
 from cluster.simulation.world import World
+from cluster.store.acl.describe import describe_user
+from cluster.store.acl.passwords import SALT_BYTES, hash_password, salted
 
 pytestmark = pytest.mark.slow
 
@@ -687,7 +687,7 @@ def test_function_load_refuses_an_oversized_shared_library_before_compiling_it()
 
 def test_acl_setuser_refuses_an_oversized_shared_user_before_parsing_it(monkeypatch: pytest.MonkeyPatch) -> None:
     node = start(1, 0).nodes[0]
-    monkeypatch.setattr("cluster.acl.access.AccessControl.with_rules", Mock(side_effect=AssertionError))
+    monkeypatch.setattr("cluster.store.acl.access.AccessControl.with_rules", Mock(side_effect=AssertionError))
     replies = send(node, ["ACL", "SETUSER", "large", *["~" + "k" * 2**19] * 2])
     step_until(node.world, lambda: bool(replies))
     assert "one of them may take 1048576 bytes" in str(replies[0])

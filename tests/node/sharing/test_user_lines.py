@@ -8,12 +8,12 @@ from unittest import mock
 
 import pytest
 
-from cluster.acl.passwords import SALT_BYTES, hash_password, salted
+from cluster.extensions.sharing.records import ADOPTED, PROPOSED, SharedRecord, Version, new_record
 from cluster.node.sharing.earlier_lines import EarlierLines
 from cluster.node.sharing.user_lines import ConfiguredLines, followed, is_unconfigured
-from cluster.sharing.records import ADOPTED, PROPOSED, SharedRecord, Version, new_record
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import CONFIG_PATH, Node
+from cluster.store.acl.passwords import SALT_BYTES, hash_password, salted
 from tests.node.sharing.test_sharing import FORMER, ask, do, start, until_equal, until_started
 
 MINE, OTHERS, LOST, NONE = "a=000000000:me", "a=000000000:peer", "a=000000000:lost", "a"

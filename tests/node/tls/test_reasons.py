@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
+from cluster.base.settings import Settings
 from cluster.node.tls.context import TlsContexts
-from cluster.settings import Settings
 from tests.support.certificates import shared_certificates
 
 

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from cluster import clock
+from cluster.base import clock
+from cluster.base.settings import Settings
 from cluster.node.tls.context import TlsContexts
 from cluster.node.tls.files import leaf_certificate
 from cluster.node.tls.socket import TlsError, TlsSocket
-from cluster.settings import Settings
 from tests.support.certificates import shared_certificates
 from tests.support.fake_clock import FakeClock
 

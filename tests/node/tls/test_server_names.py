@@ -13,7 +13,7 @@ import pytest
 from cluster.admin.address import Address
 from cluster.admin.connection import Credentials, connect
 from cluster.admin.tls import TlsOptions
-from cluster.net.hosts import as_server_name
+from cluster.base.net.hosts import as_server_name
 from tests.support.certificates import shared_certificates
 from tests.support.plain_shard import PlainShard
 from tests.support.sentinels import OurSentinel

@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 import trio
 
-from cluster.errors import ConfigError
+from cluster.base.errors import ConfigError
+from cluster.base.settings import Settings
 from cluster.node.tls import context as tls_context
 from cluster.node.tls import socket as tls_socket
 from cluster.node.tls.context import TlsContexts, secure
 from cluster.node.tls.socket import TlsError, TlsSocket
 from cluster.node.tls.stream import ANSWERS_BYTES_MAX, RECORD_BYTES
-from cluster.settings import Settings
 from tests.support.certificates import shared_certificates
 
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from cluster import clock
-from cluster.files.atomic_files import Replacement, sync_directory
+from cluster.base import clock
+from cluster.base.files.atomic_files import Replacement, sync_directory
+from cluster.base.machine import MACHINE
 from cluster.gossip.transport.sockets import listen_on
-from cluster.machine import MACHINE
 from cluster.simulation.system.failing_calls import Call, Outcome
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.network import Network

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
 from cluster.simulation.system import threads
 from cluster.simulation.world import World
 

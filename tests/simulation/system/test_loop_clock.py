@@ -7,7 +7,7 @@ import pytest
 
 FORKED_LOOPS = """
 import os, time, trio
-from cluster.machine import MACHINE
+from cluster.base.machine import MACHINE
 
 async def print_phase():
     offset_s = max(trio.current_time() - time.monotonic() for _ in range(10))

@@ -14,15 +14,15 @@ from random import Random
 import pytest
 import trio
 
-from cluster import clock
-from cluster.files.atomic_files import Replacement, sync_directory
+from cluster.base import clock
+from cluster.base.files.atomic_files import Replacement, sync_directory
+from cluster.base.machine import MACHINE
+from cluster.base.machine.files import FileSystem
+from cluster.base.machine.loop import Loop
+from cluster.base.machine.network import Network as RealNetwork
+from cluster.base.machine.process import Process
 from cluster.gossip.transport.connecting import open_connection
 from cluster.gossip.transport.sockets import listen_on
-from cluster.machine import MACHINE
-from cluster.machine.files import FileSystem
-from cluster.machine.loop import Loop
-from cluster.machine.network import Network as RealNetwork
-from cluster.machine.process import Process
 from cluster.simulation.system.files import SimulatedFiles
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.loop import SimulatedLoop

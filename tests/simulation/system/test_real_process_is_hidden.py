@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from cluster import system
-from cluster.compat.table import IN_ALL
-from cluster.machine import MACHINE
-from cluster.machine.process import Platform
+from cluster.base import system
+from cluster.base.compat.table import IN_ALL
+from cluster.base.machine import MACHINE
+from cluster.base.machine.process import Platform
 from cluster.node.config import apply_changes
 from cluster.node.metrics.answers import answer
 from cluster.simulation.machines.node import DIR, PLAIN_PORT

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.machine.loop import STACK_BYTES
+from cluster.base.machine.loop import STACK_BYTES
 from cluster.simulation.system.threads import start_with_large_stack
 
 _WITH_STACKS_OF_MUSL = """

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from hypothesis import strategies as st
 
-from cluster.acl.catalog import CATEGORIES
-from cluster.compat.table import REDIS_7_0
-from cluster.sessions.registry import read_records
+from cluster.base.compat.table import REDIS_7_0
+from cluster.store.acl.catalog import CATEGORIES
+from cluster.store.sessions.registry import read_records
 from tests.support.differential.corrections import reopens_selector
 from tests.support.differential.vocabulary import Request, Requests, weighted, words
 

@@ -16,8 +16,8 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-import cluster.sessions
-from cluster.sessions.records import BORROWED_ARITIES
+import cluster.store.sessions
+from cluster.store.sessions.records import BORROWED_ARITIES
 from tests.support.differential.vocabulary import Request, without_tie
 
 Arguments = list[dict[str, Any]]

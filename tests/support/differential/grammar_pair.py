@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from random import Random
 
-from cluster.compat.table import REDIS_7_0
+from cluster.base.compat.table import REDIS_7_0
 from tests.support.differential import grammar, normalise, streams
 from tests.support.differential.pair import Pair
 from tests.support.differential.vocabulary import Request

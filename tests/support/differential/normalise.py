@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 import time
 
-from cluster.errors import RdbError
-from cluster.persistence.dump_payload import dump, restore
+from cluster.base.errors import RdbError
+from cluster.store.persistence.dump_payload import dump, restore
 from tests.support.differential.vocabulary import FAR_S, Request
 
 _RELATIVE_MS = 100_000_000

@@ -18,7 +18,7 @@ from typing import Any, Self
 
 from hypothesis import assume
 
-from cluster.compat.table import REDIS_7_0
+from cluster.base.compat.table import REDIS_7_0
 from tests.support.differential import corrections, normalise
 from tests.support.differential.servers import BothServers
 from tests.support.differential.vocabulary import Request

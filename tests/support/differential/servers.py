@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import TracebackType
 from typing import Any, Self
 
-from cluster.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+from cluster.base.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
 from tests.support.servers import Kind, OurNode, Server, make_server
 from tests.support.waiting import eventually
 

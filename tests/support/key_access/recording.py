@@ -10,12 +10,12 @@ from typing import Any, Final
 
 import pytest
 
-from cluster.keyspace import database
-from cluster.native.table import TABLE
+from cluster.base.native.table import TABLE
 from cluster.node.server import Server
-from cluster.persistence.dump_payload import dump
-from cluster.sessions.blocking import KeyWaiter
-from cluster.sessions.session import Session
+from cluster.store.keyspace import database
+from cluster.store.persistence.dump_payload import dump
+from cluster.store.sessions.blocking import KeyWaiter
+from cluster.store.sessions.session import Session
 
 Key = tuple[int, bytes]
 """The index of a database, and a key in it."""

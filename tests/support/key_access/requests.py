@@ -12,9 +12,9 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.persistence.dump_payload import dump
-from cluster.sessions.documentation import docs_of
-from cluster.sessions.registry import Command
+from cluster.store.persistence.dump_payload import dump
+from cluster.store.sessions.documentation import docs_of
+from cluster.store.sessions.registry import Command
 
 Argument = dict[str, Any]
 

@@ -11,11 +11,11 @@ from typing import Any, Final
 import attrs
 import pytest
 
-from cluster.acl.users import User
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.state import new_state
-from cluster.keyspace.values import mix_value
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.store.acl.users import User
+from cluster.store.keyspace.values import mix_value
 from tests.support.key_access.recording import Key, Recorder
 from tests.support.key_access.requests import LIBRARY, SCRIPT, Request
 from tests.support.sessions import HarnessClient, ServerHarness

@@ -5,10 +5,10 @@ This module chooses the nodes to probe (../transport/probes.py), and evaluates t
 majority throughout that time. The distinction matters after an outage of the whole network: replicas A1 and A2 may
 reach each other just before they reach their healthy master A, and must not replace it.
 
-The members of a durable shard probe each other, and cluster/durability/ acts on the results. For ordinary shards,
-masters probe each other and replicas probe their master. A lost master is treated as crashed (crashes.py), and a master
-that reaches no majority stops serving. Its writes until then are lost, so ordinary shards do this only if the timeout
-is explicitly set to a positive value.
+The members of a durable shard probe each other, and cluster/extensions/durability/ acts on the results. For ordinary
+shards, masters probe each other and replicas probe their master. A lost master is treated as crashed (crashes.py), and
+a master that reaches no majority stops serving. Its writes until then are lost, so ordinary shards do this only if the
+timeout is explicitly set to a positive value.
 
 An inconclusive probe counts neither way, and time during which this process was blocked does not count. A busy or
 suspended process is never unreachable, and neither is a node behind a proxy.

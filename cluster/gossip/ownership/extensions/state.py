@@ -34,7 +34,7 @@ class LedgerSummary:
 class StaleKeys:
     """The slots that have left this shard, and in which this node may still have keys. Written by stale_keys.py.
 
-    A takeover in a durable shard also adds to ``outdated`` (durability/takeover_slots.py).
+    A takeover in a durable shard also adds to ``outdated`` (extensions/durability/takeover_slots.py).
     """
 
     outdated: int = 0

@@ -10,8 +10,8 @@ from cluster.gossip.extensions import persistence_levels
 from cluster.gossip.nodes import Node
 from cluster.gossip.nodes_conf.serializer import NodesConfContent
 from cluster.gossip.wire.messages import MessageType
-from cluster.replication.data_files import DataFiles, Provenance
 from cluster.slots.hashing import SLOT_COUNT
+from cluster.store.replication.data_files import DataFiles, Provenance
 from tests.support.engines import TIMEOUT_MS, EngineHarness, of_kind
 
 KEPT, MOVED = 1, 2

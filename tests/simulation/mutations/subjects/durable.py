@@ -5,7 +5,7 @@ from tests.simulation.mutations.mutation import Mutation
 MUTATIONS = [
     Mutation(
         "durable-acknowledges-after-voting",
-        "cluster/durability/commits.py",
+        "cluster/extensions/durability/commits.py",
         "elif is_stored and shard.position[0] == shard.term:",
         "elif is_stored:",
         "a member acknowledges the stream of an earlier term",
@@ -14,7 +14,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-votes-twice",
-        "cluster/durability/election.py",
+        "cluster/extensions/durability/election.py",
         'shard.voted_for not in ("", sender.node_id) or not self',
         "not self",
         "a member votes for two candidates in a term",
@@ -22,7 +22,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-elects-a-laggard",
-        "cluster/durability/election.py",
+        "cluster/extensions/durability/election.py",
         "is_informed and message.position >= shard.position",
         "is_informed",
         "a member votes for a candidate with less data",
@@ -31,7 +31,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-vote-before-disk",
-        "cluster/durability/election.py",
+        "cluster/extensions/durability/election.py",
         "shard.save()  # If that fails, the vote is not sent.",
         "pass",
         "a vote is not saved",
@@ -39,7 +39,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-serves-before-first-mark",
-        "cluster/durability/commits.py",
+        "cluster/extensions/durability/commits.py",
         "        self.answered_ms = self._lease_until_ms = 0",
         "        self.committed, self.answered_ms = 1, self._shard.ctx.now_ms\n"
         "        self._lease_until_ms = self.answered_ms + LEASE_MS",
@@ -48,7 +48,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-replies-at-once",
-        "cluster/durability/commits.py",
+        "cluster/extensions/durability/commits.py",
         "if index <= self.committed and (",
         "if (is_of_master or index <= self.committed) and (",
         "a master does not hold replies",
@@ -57,7 +57,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-queue-holds-nothing",
-        "cluster/durability/held.py",
+        "cluster/extensions/durability/held.py",
         "now_ms), now_ms) == SEND",
         "now_ms), now_ms) != DROP",
         "a reply that must wait passes the queue",
@@ -66,7 +66,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-queue-sends-dropped",
-        "cluster/durability/held.py",
+        "cluster/extensions/durability/held.py",
         "(dropped if verdict == DROP else released)",
         "released",
         "a reply leaves although its write may be lost",
@@ -75,7 +75,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-believes-any-link",
-        "cluster/durability/identities.py",
+        "cluster/extensions/durability/identities.py",
         "return replica.key == key",
         "return True",
         "a link acknowledges in the name of another member",
@@ -83,7 +83,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-reads-without-lease",
-        "cluster/durability/commits.py",
+        "cluster/extensions/durability/commits.py",
         " and (not is_of_master or issued_ms < self._lease_until_ms):",
         ":",
         "a replaced master answers reads",
@@ -92,7 +92,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-breaks-its-promise",
-        "cluster/durability/commits.py",
+        "cluster/extensions/durability/commits.py",
         "shard.promised_until_ms = now_ms + PROMISE_MS",
         "pass",
         "members vote during the lease of their master",
@@ -101,7 +101,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-replica-shows-all",
-        "cluster/durability/commits.py",
+        "cluster/extensions/durability/commits.py",
         "if index <= self.committed and (",
         "if (not is_of_master or index <= self.committed) and (",
         "a replica shows writes that are not committed",
@@ -110,7 +110,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-members-change-at-once",
-        "cluster/durability/shard_configs.py",
+        "cluster/extensions/durability/shard_configs.py",
         "if len(members) > 1 and commits.committed < shard_config.position[1]:",
         "if False:",
         "members change again before the last change is committed",
@@ -118,7 +118,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-takes-over-at-once",
-        "cluster/durability/election.py",
+        "cluster/extensions/durability/election.py",
         " and self.takeover.decide():",
         ":",
         "TAKEOVER does not ask the other members",
@@ -126,7 +126,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-never-resigns",
-        "cluster/durability/step_down.py",
+        "cluster/extensions/durability/step_down.py",
         "is_stepping_down = is_late and",
         "is_stepping_down = False and",
         "a master without a majority keeps its replicas from electing",
@@ -134,7 +134,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-overlooks-absent-replica",
-        "cluster/durability/shard_configs.py",
+        "cluster/extensions/durability/shard_configs.py",
         "if self._shard.is_new:",
         "if False:",
         "a shard serves although a replica has missed the beginning of durable writes",
@@ -142,7 +142,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-ends-without-majority",
-        "cluster/durability/mode_changes.py",
+        "cluster/extensions/durability/mode_changes.py",
         " or progress[node.node_id].marked_ms < asked_ms:",
         ":",
         "answers from before the order are enough to end durable writes",
@@ -150,7 +150,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-slots-need-witnesses",
-        "cluster/durability/shard.py",
+        "cluster/extensions/durability/shard.py",
         "self.position >= self.members_since",
         "self.position >= shard_config.position",
         "a change of slots counts as a change of members",
@@ -158,7 +158,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-dead-members-pile-up",
-        "cluster/durability/members.py",
+        "cluster/extensions/durability/members.py",
         "if len(members) % 2 == 0 or not self.unresponsive():",
         "if True:",
         "a new replica raises the majority although a member is dead",
@@ -166,7 +166,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-forgets-needed-member",
-        "cluster/durability/members.py",
+        "cluster/extensions/durability/members.py",
         "if others >= needed:",
         "if True:",
         "CLUSTER FORGET takes away a member that the majority needs",
@@ -175,7 +175,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-empty-witness",
-        "cluster/durability/shard.py",
+        "cluster/extensions/durability/shard.py",
         "witnesses >= needed",
         "True",
         "a member that has lost its data counts as a witness",
@@ -183,7 +183,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-master-resumes",
-        "cluster/durability/files.py",
+        "cluster/extensions/durability/files.py",
         "        name, _, last_saved_position =",
         "        if shard.ctx.state.myself.is_master:\n"
         "            shard.leads = True\n"
@@ -196,7 +196,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-acknowledges-before-disk",
-        "cluster/durability/engine.py",
+        "cluster/extensions/durability/engine.py",
         "is_stored = is_stored and not self.shard.shutdown_record",
         "is_stored = True",
         "members acknowledge what their disks do not have",
@@ -213,7 +213,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-skips-a-command",
-        "cluster/durability/failed_commands.py",
+        "cluster/extensions/durability/failed_commands.py",
         "        shard.distrust_data()\n",
         "        return []\n",
         "a replica goes on after a failed command",
@@ -221,7 +221,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-snapshot-without-position",
-        "cluster/durability/files.py",
+        "cluster/extensions/durability/files.py",
         "if position < shard.position or",
         "if True or",
         "a full synchronisation drops the position",
@@ -229,7 +229,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-continues-after-torn-write",
-        "cluster/durability/files.py",
+        "cluster/extensions/durability/files.py",
         "resume_points is not None and is_exact",
         "resume_points is not None",
         "a member continues the stream with a write behind its last bookmark",
@@ -238,7 +238,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-overlooks-writes",
-        "cluster/replication/resume_points.py",
+        "cluster/store/replication/resume_points.py",
         "if offset != self._idle_until:",
         "if self._idle_until < 0:",
         "a member names its data by a place before its last write",
@@ -247,7 +247,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-reuses-history",
-        "cluster/replication/role.py",
+        "cluster/store/replication/role.py",
         "            state.shift_replication_id()  # The previous",
         "            pass  # The previous",
         "a restarted master sends other bytes under its former replication id",
@@ -255,7 +255,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-yields-slots",
-        "cluster/durability/slots.py",
+        "cluster/extensions/durability/slots.py",
         "return shard.leads and is_moved and claimant.node_id not in shard.shard_config.members",
         "return True",
         "a slot returns to a master with a greater epoch",

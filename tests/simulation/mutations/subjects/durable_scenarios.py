@@ -6,7 +6,7 @@ MUTATIONS = [
     # Disks and lags
     Mutation(
         "durable-keeps-no-reserve",
-        "cluster/durability/stream_retention.py",
+        "cluster/extensions/durability/stream_retention.py",
         "min(needed, default=None)",
         "max(needed, default=None)",
         "a member keeps the stream only for the fastest member",
@@ -14,7 +14,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-full-master-stays",
-        "cluster/durability/step_down.py",
+        "cluster/extensions/durability/step_down.py",
         "bool(ctx.state.failing_files) and",
         "False and",
         "a master whose disk fails keeps its role",
@@ -23,7 +23,7 @@ MUTATIONS = [
     # Takeovers
     Mutation(
         "durable-lagging-taker",
-        "cluster/durability/takeover.py",
+        "cluster/extensions/durability/takeover.py",
         "if answer.has_data and answer.position > least]",
         "if False]",
         "a replica takes over although a member with more data answers",
@@ -31,7 +31,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-stopped-taker",
-        "cluster/durability/takeover.py",
+        "cluster/extensions/durability/takeover.py",
         "self._until_ms += ctx.age_ms(self._decided_ms)",
         "pass",
         "the time in which a taker stands still counts for the hearing",
@@ -40,7 +40,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-hasty-taker",
-        "cluster/durability/takeover.py",
+        "cluster/extensions/durability/takeover.py",
         "node.link is not None and node.link.is_accepted:",
         "False:",
         "a node takes over although the port of a silent member accepts connections",
@@ -49,7 +49,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-loading-rival",
-        "cluster/durability/election.py",
+        "cluster/extensions/durability/election.py",
         "has_data=shard.has_data or shard.is_loading",
         "has_data=shard.has_data",
         "a member that loads the last writes answers a taker as an empty node",
@@ -58,7 +58,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-loading-taker",
-        "cluster/durability/takeover.py",
+        "cluster/extensions/durability/takeover.py",
         "is_loading=shard.is_loading,",
         "is_loading=False,",
         "a node takes over in the middle of a load",
@@ -76,7 +76,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-richer-member-joins",
-        "cluster/durability/takeover_cases.py",
+        "cluster/extensions/durability/takeover_cases.py",
         "if position <= child.origin:",
         "if True:",
         "a member with more data joins a taker",
@@ -85,7 +85,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-taker-never-returns",
-        "cluster/durability/lineage.py",
+        "cluster/extensions/durability/lineage.py",
         "shard.notify([sender], MessageKind.STILL_LEADER)",
         "pass",
         "a taker stays a master beside a living majority",
@@ -94,7 +94,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-removal-is-forgotten",
-        "cluster/durability/lineage.py",
+        "cluster/extensions/durability/lineage.py",
         "header.sender in mine.removed",
         "False",
         "a removed master goes on claiming its slots",
@@ -103,7 +103,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-takers-stay-apart",
-        "cluster/durability/engine.py",
+        "cluster/extensions/durability/engine.py",
         "slots.is_rival(self.shard, sender, header)",
         "False",
         "two takers never exchange a note, and both stay masters",
@@ -111,7 +111,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-empty-only-member",
-        "cluster/durability/election.py",
+        "cluster/extensions/durability/election.py",
         "(shard.my_id,) and self._is_eligible():",
         "(shard.my_id,):",
         "the only member elects itself without data",
@@ -121,7 +121,7 @@ MUTATIONS = [
     # Files
     Mutation(
         "durable-trusts-restored-file",
-        "cluster/durability/files.py",
+        "cluster/extensions/durability/files.py",
         "is not None and position < last[0]:",
         "is not None and False:",
         "a member that starts from a backup counts as a witness",
@@ -129,7 +129,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-trusts-truncated-file",
-        "cluster/durability/storage.py",
+        "cluster/extensions/durability/storage.py",
         "if self.has_file:",
         "if False:",
         "a member whose file has lost its end counts as a witness",
@@ -138,7 +138,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-drops-old-file",
-        "cluster/durability/files.py",
+        "cluster/extensions/durability/files.py",
         "return not self._shard.has_data and self._shard.position != NO_POSITION",
         "return False",
         "a member replaces its file by one without a position",
@@ -148,7 +148,7 @@ MUTATIONS = [
     # The return of a majority
     Mutation(
         "durable-restart-needs-copy",
-        "cluster/durability/files.py",
+        "cluster/extensions/durability/files.py",
         "resume_points is not None and is_exact",
         "False",
         "each restart of a member costs a full copy",
@@ -156,7 +156,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-copy-waits",
-        "cluster/replication/full_sync.py",
+        "cluster/store/replication/full_sync.py",
         "online < self.state.replicas_needed",
         "False",
         "a shard that cannot serve waits for repl-diskless-sync-delay",
@@ -165,7 +165,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-waits-for-tcp",
-        "cluster/durability/stream_watchdog.py",
+        "cluster/extensions/durability/stream_watchdog.py",
         "(is_unresponsive and master.repl_offset > link.read_offset)",
         "False",
         "a replica keeps a stalled link after a partition",
@@ -174,7 +174,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-uncommittable-change",
-        "cluster/durability/members.py",
+        "cluster/extensions/durability/members.py",
         "sum(map(self.answers, members)) >= majority_of(len(members))",
         "True",
         "a master begins a change of members that the answering nodes cannot commit",
@@ -183,11 +183,11 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-reset-keeps-place",
-        "cluster/durability/shard.py",
+        "cluster/extensions/durability/shard.py",
         "self.replication.state.resume_points.forget()",
         "pass",
         "a member that returns names its data set by the last write before it left",
-        test="tests/durability/test_position.py::test_a_node_that_joins_names_its_data_by_no_earlier_place",
+        test="tests/extensions/durability/test_position.py::test_a_node_that_joins_names_its_data_by_no_earlier_place",
     ),
     # Beginnings, epochs and members
     Mutation(
@@ -208,7 +208,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-begins-without-replica",
-        "cluster/durability/mode_changes.py",
+        "cluster/extensions/durability/mode_changes.py",
         "self.unready_replica() or self._unresponsive_replica(asked_ms)",
         "None",
         "durable writes begin while a replica is away",
@@ -217,15 +217,15 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-keeps-smaller-epoch",
-        "cluster/durability/engine.py",
+        "cluster/extensions/durability/engine.py",
         "if any(node.config_epoch > ctx",
         "if False and any(node.config_epoch > ctx",
         "a master keeps a smaller config epoch than its predecessor's",
-        test="tests/durability/test_elections.py::test_a_master_outbids_the_config_epoch_of_its_predecessor",
+        test="tests/extensions/durability/test_elections.py::test_a_master_outbids_the_config_epoch_of_its_predecessor",
     ),
     Mutation(
         "durable-keeps-dead-member",
-        "cluster/durability/members.py",
+        "cluster/extensions/durability/members.py",
         "leaving += sorted(self._lost(), key=self._unresponsive_ms, reverse=True)",
         "pass",
         "a new replica never takes the place of a dead member",
@@ -233,7 +233,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-renamed-replica-is-deaf",
-        "cluster/durability/election.py",
+        "cluster/extensions/durability/election.py",
         "stream.replid = message.replid  #",
         "pass  #",
         "a replica that has changed its replication id ignores all marks",
@@ -242,7 +242,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-forgotten-replica-counts",
-        "cluster/durability/step_down.py",
+        "cluster/extensions/durability/step_down.py",
         "if replica.named_id in names",
         "if True",
         "a forgotten replica keeps its master from stepping down",
@@ -251,7 +251,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-file-overrules-end",
-        "cluster/durability/shard.py",
+        "cluster/extensions/durability/shard.py",
         "if self.is_active or self.has_ended:",
         "if self.is_active:",
         "a configuration file begins durable writes again after their end",
@@ -260,7 +260,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-member-changes-shard",
-        "cluster/durability/engine.py",
+        "cluster/extensions/durability/engine.py",
         "not shard.is_bound",
         "True",
         "a member follows its former master into another shard",
@@ -268,7 +268,7 @@ MUTATIONS = [
     ),
     Mutation(
         "durable-ends-by-majority",
-        "cluster/durability/commits.py",
+        "cluster/extensions/durability/commits.py",
         "return is_committed and all(",
         "return is_committed and any(",
         "durable writes end although a member has not stored the end",

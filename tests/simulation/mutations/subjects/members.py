@@ -5,7 +5,7 @@ from tests.simulation.mutations.mutation import Mutation
 MUTATIONS = [
     Mutation(
         "founder-waits-for-nobody",
-        "cluster/bootstrap/assignments.py",
+        "cluster/extensions/bootstrap/assignments.py",
         "    if gaps := view.gaps():  # An unresponsive",
         "    if gaps := view.gaps() * (len(view.answers) < max(count - 1, 3)):  # An unresponsive",
         "the first member founds a cluster without those that start later",
@@ -13,7 +13,7 @@ MUTATIONS = [
     ),
     Mutation(
         "replacement-takes-slots-of-replica",
-        "cluster/bootstrap/replacements.py",
+        "cluster/extensions/bootstrap/replacements.py",
         "    for row in shard.survivors:\n",
         "    for row in shard.survivors[:0]:\n",
         "an empty master takes its slots again, and wipes its replica",
@@ -21,7 +21,7 @@ MUTATIONS = [
     ),
     Mutation(
         "empty-member-founds-alone",
-        "cluster/bootstrap/engine.py",
+        "cluster/extensions/bootstrap/engine.py",
         "return assignments.find_assignment(view, me, replicas)",
         'return Assignment(Stage.MEMBER, (assignments.Row(me.node_id, is_master=True, slots=2**16384 - 1),), 1, "no")',
         "an empty node founds a second cluster",
@@ -29,7 +29,7 @@ MUTATIONS = [
     ),
     Mutation(
         "replacement-trusts-made-up-shard",
-        "cluster/bootstrap/assignments.py",
+        "cluster/extensions/bootstrap/assignments.py",
         "    return source._replace(rows=tuple(rows))",
         "    return source",
         "the second replacement node of a shard becomes a master without slots",
@@ -37,7 +37,7 @@ MUTATIONS = [
     ),
     Mutation(
         "address-stays-old",
-        "cluster/bootstrap/reconciler.py",
+        "cluster/extensions/bootstrap/reconciler.py",
         "self._seek(node, link, header, node_info)",
         "pass",
         "a cluster stays down on new addresses",

@@ -6,7 +6,7 @@ MUTATIONS = [
     # Replication: histories
     Mutation(
         "any-offset-of-the-second-id",
-        "cluster/replication/psync.py",
+        "cluster/store/replication/psync.py",
         "    if not same_history and not (former_history and offset <= state.second_repl_offset):",
         "    if not same_history and not former_history:",
         "a former master continues although it has writes that its successor lacks",
@@ -14,7 +14,7 @@ MUTATIONS = [
     ),
     Mutation(
         "backlog-has-everything",
-        "cluster/replication/psync.py",
+        "cluster/store/replication/psync.py",
         "    if backlog is None or not backlog.can_continue_from(offset):",
         "    if backlog is None:",
         "a replica continues although the backlog lacks what it needs",
@@ -23,7 +23,7 @@ MUTATIONS = [
     ),
     Mutation(
         "second-id-valid-too-long",
-        "cluster/replication/state.py",
+        "cluster/store/replication/state.py",
         "        self.replid2 = self.replid\n        self.second_repl_offset = self.master_repl_offset + 1",
         "        self.replid2 = self.replid\n        self.second_repl_offset = self.master_repl_offset + 1000",
         "a new master accepts offsets that its predecessor reached without it",
@@ -31,7 +31,7 @@ MUTATIONS = [
     ),
     Mutation(
         "same-id-after-promotion",
-        "cluster/replication/state.py",
+        "cluster/store/replication/state.py",
         "        self.second_repl_offset = self.master_repl_offset + 1\n        self.change_replication_id()",
         "        self.second_repl_offset = self.master_repl_offset + 1",
         "a promoted replica goes on under the id of its former master",
@@ -39,7 +39,7 @@ MUTATIONS = [
     ),
     Mutation(
         "replicas-keep-the-old-id",
-        "cluster/replication/role.py",
+        "cluster/store/replication/role.py",
         '            self._log("warning", f"Master replication ID changed to {new_replid}")\n'
         "            self.feed.disconnect_replicas()",
         '            self._log("warning", f"Master replication ID changed to {new_replid}")',
@@ -49,7 +49,7 @@ MUTATIONS = [
     ),
     Mutation(
         "unapplied-bytes-count",
-        "cluster/replication/state.py",
+        "cluster/store/replication/state.py",
         "        self.master.read_offset = self.master.applied_offset",
         "        self.master.applied_offset = self.master.read_offset",
         "a replica that reconnects skips a command that it had received in part",
@@ -57,7 +57,7 @@ MUTATIONS = [
     ),
     Mutation(
         "applied-bytes-not-counted",
-        "cluster/replication/manager.py",
+        "cluster/store/replication/manager.py",
         "            master.applied_offset += len(data)",
         "            pass",
         "a replica that reconnects runs commands again",
@@ -73,7 +73,7 @@ MUTATIONS = [
     ),
     Mutation(
         "restarted-master-keeps-id",
-        "cluster/replication/manager.py",
+        "cluster/store/replication/manager.py",
         "        state.replid2 = replid\n",
         "        state.replid = replid\n",
         "a master that starts from its snapshot sends other bytes under its former replication id",
@@ -82,7 +82,7 @@ MUTATIONS = [
     # Replication: snapshots
     Mutation(
         "stream-begins-late",
-        "cluster/replication/full_sync.py",
+        "cluster/store/replication/full_sync.py",
         "            replica.cursor = offset + 1",
         "            replica.cursor = max(offset + 1, self.feed.state.master_repl_offset)",
         "the stream behind a snapshot begins in the wrong place",
@@ -90,7 +90,7 @@ MUTATIONS = [
     ),
     Mutation(
         "emptied-data-is-complete",
-        "cluster/replication/role.py",
+        "cluster/store/replication/role.py",
         "        self.state.has_complete_data = False\n        self._discard_cached_master()",
         "        self._discard_cached_master()",
         "a replica that has dropped its data for a snapshot counts as complete",
@@ -101,7 +101,7 @@ MUTATIONS = [
     ),
     Mutation(
         "replicas-keep-the-old-data",
-        "cluster/replication/role.py",
+        "cluster/store/replication/role.py",
         "        self.feed.disconnect_replicas()\n        self.feed.free_backlog()",
         "        self.feed.free_backlog()",
         "chained replicas keep the data that their master has replaced",
@@ -109,7 +109,7 @@ MUTATIONS = [
     ),
     Mutation(
         "serves-replicas-without-master",
-        "cluster/replication/requests.py",
+        "cluster/store/replication/requests.py",
         "    if state.is_replica and not state.link_up:",
         "    if False:",
         "a replica that is loading gives its data to other replicas",
@@ -118,7 +118,7 @@ MUTATIONS = [
     ),
     Mutation(
         "snapshot-offset-not-adopted",
-        "cluster/replication/state.py",
+        "cluster/store/replication/state.py",
         "            self.replid = replid\n            self.master_repl_offset = offset",
         "            self.replid = replid",
         "a replica keeps its old offset after it has loaded a snapshot",
@@ -127,7 +127,7 @@ MUTATIONS = [
     ),
     Mutation(
         "in-step-with-any-master",
-        "cluster/replication/role.py",
+        "cluster/store/replication/role.py",
         "        state.has_synchronised = False\n        was_master",
         "        was_master",
         "a replica counts as synchronised with a new master before it is",
@@ -135,7 +135,7 @@ MUTATIONS = [
     ),
     Mutation(
         "woken-pop-not-propagated",
-        "cluster/sessions/blocking.py",
+        "cluster/store/sessions/blocking.py",
         "        db.keyspace.propagate(db.index, taken[1])\n",
         "",
         "replicas keep the elements that a blocked client has taken",
@@ -144,7 +144,7 @@ MUTATIONS = [
     ),
     Mutation(
         "scan-miscounts-three-words",
-        "cluster/native/kernel.py",
+        "cluster/base/native/kernel.py",
         "taken += 16 + len(head0)",
         "taken += 14 + len(head0)",
         "the end of a request with three words is two bytes early",

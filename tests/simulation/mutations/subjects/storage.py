@@ -5,9 +5,9 @@ from tests.simulation.mutations.mutation import Mutation
 _MEMBER = "cluster/node/durable/adapter.py"
 _RECEIVER = "cluster/node/replication/snapshot_receiver.py"
 _SHUTDOWN = "cluster/node/process/shutdown.py"
-_AOF = "cluster/persistence/aof.py"
-_REWRITE = "cluster/persistence/aof_rewrite.py"
-_SNAPSHOT = "cluster/persistence/snapshot.py"
+_AOF = "cluster/store/persistence/aof.py"
+_REWRITE = "cluster/store/persistence/aof_rewrite.py"
+_SNAPSHOT = "cluster/store/persistence/snapshot.py"
 _ALARM_TESTS = "tests/node/erase_guard/test_alarms.py"
 
 MUTATIONS = [
@@ -58,7 +58,7 @@ MUTATIONS = [
         "is_stored = server.bus.has_synced_durable_record()",
         "is_stored = True",
         "a member acknowledges while nodes.conf does not promise its file",
-        test="tests/durability/test_storage.py::test_a_member_acknowledges_nothing_until_nodes_conf_promises_its_aof",
+        test="tests/extensions/durability/test_storage.py::test_a_member_acknowledges_nothing_until_nodes_conf_promises_its_aof",
     ),
     Mutation(
         "wrong-setting-erases-position",
@@ -239,7 +239,7 @@ MUTATIONS = [
     ),
     Mutation(
         "file-not-synced",
-        "cluster/files/atomic_files.py",
+        "cluster/base/files/atomic_files.py",
         "        MACHINE.files.fsync(file.fileno())\n",
         "",
         "a base, a manifest or a snapshot gets its name before its content is on disk",
@@ -248,7 +248,7 @@ MUTATIONS = [
     ),
     Mutation(
         "folder-not-synced",
-        "cluster/files/atomic_files.py",
+        "cluster/base/files/atomic_files.py",
         "        sync_directory(os.path.dirname(self._path))\n",
         "",
         "a power cut brings back the former manifest or snapshot",
@@ -301,7 +301,7 @@ MUTATIONS = [
     ),
     Mutation(
         "bgsave-forgets-changes",
-        "cluster/persistence/saver.py",
+        "cluster/store/persistence/saver.py",
         "self.keyspace.dirty -= self.dirty_before_bgsave",
         "self.keyspace.dirty = 0",
         "no save point saves the writes that came during a BGSAVE",
@@ -346,7 +346,7 @@ MUTATIONS = [
     ),
     Mutation(
         "base-without-first-member",
-        "cluster/persistence/aof_base_writer.py",
+        "cluster/store/persistence/aof_base_writer.py",
         "    for portion in _portions(value):\n",
         "    for portion in _portions(list(value)[1:]):\n",
         "a base of commands lacks the first element of each list",
@@ -364,7 +364,7 @@ MUTATIONS = [
     ),
     Mutation(
         "expiry-not-propagated",
-        "cluster/keyspace/database.py",
+        "cluster/store/keyspace/database.py",
         "keyspace.propagate(self.index, Housekeeping((keyspace.deletion_command, key)))",
         "pass",
         "replicas and the append-only file keep expired keys",
@@ -409,7 +409,7 @@ MUTATIONS = [
     ),
     Mutation(
         "idle-end-not-synced",
-        "cluster/persistence/aof.py",
+        "cluster/store/persistence/aof.py",
         "if self._synced_size != self.incr_size:",
         "if False:",
         "the end of the append-only file is synced only by a later write",
@@ -436,7 +436,7 @@ MUTATIONS = [
     ),
     Mutation(
         "folder-error-ignored",
-        "cluster/persistence/aof_directory.py",
+        "cluster/store/persistence/aof_directory.py",
         "            self._on_failed_sync(failure.errno or errno.EIO)\n        self.manifest = manifest",
         "        self.manifest = manifest",
         "acknowledged writes go to a file that the manifest on the disk does not name",

@@ -5,7 +5,7 @@ from tests.simulation.mutations.mutation import Mutation
 MUTATIONS = [
     Mutation(
         "silence-waits-for-node-timeout",
-        "cluster/durability/election.py",
+        "cluster/extensions/durability/election.py",
         "return is_lost or unresponsive_ms > ctx.node_timeout_ms",
         "return unresponsive_ms > ctx.node_timeout_ms",
         "a durable shard waits for the node timeout, although its master's machine is silent",
@@ -13,7 +13,7 @@ MUTATIONS = [
     ),
     Mutation(
         "silence-master-serves-on",
-        "cluster/durability/step_down.py",
+        "cluster/extensions/durability/step_down.py",
         "commits.partitioned_ms = ctx.now_ms",
         "pass",
         "a cut-off master of a durable shard lets its clients wait for the node timeout",

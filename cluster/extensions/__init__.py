@@ -1,0 +1,1 @@
+"""What goes beyond Redis Cluster 7.0: durable shards, bootstrap, sharing, history, JSON and search."""

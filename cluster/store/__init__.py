@@ -1,0 +1,1 @@
+"""A node's data and its users: values, sessions, permissions, scripts, persistence and replication."""

@@ -1,0 +1,201 @@
+"""The directory of an append-only file: the current manifest, and the files that it lists.
+
+:class:`AofDirectory` finds, reads and replaces the manifest. It also adopts the single file of versions before 7.0.
+
+``manifest`` equals the file on the disk. A new manifest is written to a temporary file, synced and renamed. Then the
+directory is synced, which also makes new files in it durable. If that fails, a power cut can bring back the former
+manifest. So the failure counts as a failed sync of the append-only file.
+
+See aofLoadManifestFromDisk, persistAofManifest, aofUpgradePrepare in aof.c. Log texts are Redis's.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Callable, Iterator
+
+from cluster.base.errors import ConfigError
+from cluster.base.files.atomic_files import DATA_DIRECTORY_MODE, Replacement, sync_directory
+from cluster.base.machine import MACHINE
+from cluster.base.settings import Settings
+from cluster.store.persistence.aof_manifest import (
+    Manifest,
+    ManifestError,
+    manifest_name,
+    parse_manifest,
+    temporary_manifest_name,
+)
+
+Log = Callable[[str, str], None]
+_BLOCK_BYTES = 4 << 20
+
+
+class AofDirectory:
+    """The directory of a server's append-only file."""
+
+    def __init__(self, settings: Settings, log: Log, on_failed_sync: Callable[[int], None]) -> None:
+        self._settings = settings
+        self._log = log
+        self._on_failed_sync = on_failed_sync
+        self.manifest = Manifest()
+
+    @property
+    def parent(self) -> str:
+        """The ``dir`` that contains this directory."""
+        return self._settings.dir
+
+    @property
+    def name(self) -> str:
+        """The directory's name in the server's ``dir``."""
+        return self._settings.appenddirname
+
+    def path(self, name: str) -> str:
+        """Return the path of a file in the directory."""
+        return os.path.join(self.parent, self._settings.appenddirname, name)
+
+    def create(self) -> None:
+        """Create the directory if it does not exist. Raises OSError."""
+        path = self.path("")
+        if not MACHINE.files.isdir(path):
+            MACHINE.files.mkdir(path, DATA_DIRECTORY_MODE)
+            sync_directory(self.parent)
+
+    def sync(self) -> None:
+        """Make the names in the directory durable, or report the failure."""
+        try:
+            sync_directory(self.path(""))
+        except OSError as failure:
+            self._on_failed_sync(failure.errno or errno.EIO)
+
+    def write_again(self, name: str) -> Iterator[int]:
+        """Overwrite a file with its own content and sync it, or report the failure. Yield 0 after each block.
+
+        If an fsync of an earlier process has failed, the kernel still shows pages that it will never write. A power
+        cut would turn them into a hole, and nothing behind it could be loaded. No call tells which pages these are.
+        """
+        try:
+            with MACHINE.files.open_file(self.path(name), "r+b") as file:
+                while block := file.read(_BLOCK_BYTES):
+                    file.seek(-len(block), os.SEEK_CUR)
+                    file.write(block)
+                    file.flush()
+                    MACHINE.files.sync_data(file.fileno())
+                    yield 0
+        except OSError as failure:
+            self._on_failed_sync(failure.errno or errno.EIO)
+
+    def size(self, name: str) -> int:
+        """Return the size of a file. On an error, log it and return 0."""
+        try:
+            return self.exact_size(name)
+        except OSError:
+            return 0
+
+    def exact_size(self, name: str) -> int:
+        """Return the size of a file. On an error, log it and raise OSError."""
+        try:
+            return MACHINE.files.stat(self.path(name)).st_size
+        except OSError as failure:
+            self._log("warning", f"Unable to obtain the AOF file {name} length. stat: {failure.strerror}")
+            raise
+
+    def load(self) -> None:
+        """Read the manifest; it is empty if there is no file. On an error, log it and raise ConfigError."""
+        self.manifest = Manifest()
+        if not MACHINE.files.isdir(self.path("")):
+            self._log("debug", f"The AOF directory {self.name} doesn't exist")
+            return
+        name = manifest_name(self._settings.appendfilename)
+        path = self.path(name)
+        try:
+            MACHINE.files.stat(path, follow_symlinks=False)
+        except OSError as failure:
+            # The directory of another user hides its files, and an AOF that counts as missing begins with older data.
+            if not (isinstance(failure, PermissionError) and self._settings.appendonly):
+                self._log("debug", f"The AOF manifest file {name} doesn't exist")
+                return
+        try:
+            with MACHINE.files.open_file(path, "rb") as file:
+                text = file.read()
+        except OSError as failure:
+            raise ConfigError(
+                f"Fatal error: can't open the AOF manifest file {path} for reading: {failure.strerror}"
+            ) from None
+        try:
+            self.manifest = parse_manifest(text)
+        except ManifestError as problem:
+            *lines, last = problem.log_lines()
+            for line in lines:
+                self._log("warning", line)
+            raise ConfigError(last) from None
+
+    def save(self, manifest: Manifest) -> bool:
+        """Replace the current manifest by ``manifest``; on an error, log it and return False."""
+        text = manifest.format()
+        if text == self.manifest.format():
+            self.manifest = manifest
+            return True
+        filename = self._settings.appendfilename
+        temporary = temporary_manifest_name(filename)
+        final = manifest_name(filename)
+        replacement = Replacement(self.path(final), self.path(temporary))
+        try:
+            with replacement as file:
+                file.write(text)
+        except OSError as failure:
+            match replacement.step:
+                case "open":
+                    failed = f"Can't open the AOF manifest file {temporary}"
+                case "fsync":
+                    failed = f"Fail to fsync the temp AOF file {temporary}"
+                case "rename":
+                    failed = f"Error trying to rename the temporary AOF manifest file {temporary} into {final}"
+                case "fsync folder":
+                    failed = f"Fail to fsync AOF directory {self.path(final)}"
+                case _:
+                    failed = f"Error trying to write the temporary AOF manifest file {temporary}"
+            self._log("warning", f"{failed}: {failure.strerror}")
+            if replacement.step != "fsync folder":
+                return False
+            # The new manifest is in use nevertheless. Returning False would make the caller remove files that it lists.
+            self._on_failed_sync(failure.errno or errno.EIO)
+        self.manifest = manifest
+        return True
+
+    def upgrade(self) -> None:
+        """Make the single file of an older version the base, if there is one. Raises ConfigError.
+
+        After a crash at any point, the next call starts again.
+        """
+        filename = self._settings.appendfilename
+        old_path = os.path.join(self._settings.dir, filename)
+        if not MACHINE.files.exists(old_path, follow_symlinks=False) or not self._may_upgrade():
+            return
+        try:
+            self.create()
+        except OSError as failure:
+            raise ConfigError(f"Can't open or create append-only dir {self.name}: {failure.strerror}") from None
+        if not self.save(self.manifest.adopting(filename)):
+            raise ConfigError("The manifest of the append only file could not be written")
+        try:
+            MACHINE.files.rename(old_path, self.path(filename))
+            sync_directory(self.path(""))
+        except OSError as failure:
+            raise ConfigError(
+                f"Error trying to move the old AOF file {filename} into dir {self.name}: {failure.strerror}"
+            ) from None
+        self._log(
+            "notice",
+            f"Successfully migrated an old-style AOF file ({filename}) into the AOF directory ({self.name}).",
+        )
+
+    def _may_upgrade(self) -> bool:
+        manifest = self.manifest
+        if manifest.incrs:
+            return not MACHINE.files.isdir(self.path(""))
+        base = manifest.base
+        filename = self._settings.appendfilename
+        return base is None or (
+            base.name == filename and not MACHINE.files.exists(self.path(filename), follow_symlinks=False)
+        )

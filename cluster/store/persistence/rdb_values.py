@@ -1,0 +1,527 @@
+"""Reads the values in an RDB file: from their many layouts to decoded data, and then to the keyspace's classes.
+
+``DECODERS`` maps a type code to a kind of value and the function that reads it. ``FACTORIES`` maps a kind to the
+function that makes the keyspace's value from decoded data. As in Redis, the settings of the loading server decide on
+the encoding.
+
+The decoded forms are:
+
+* string: bytes.
+* list: :class:`ListValue` as it is stored, so that a long list is packed while it is read; list[bytes] for a short
+  listpack.
+* set: list[bytes] without duplicates, an array of integers in ascending order, or a table if it is large.
+* hash: dict[bytes, bytes], or a table if it is large.
+* sorted set: dict[bytes, float], or a ranked table unless it is a short listpack; no score is NaN.
+* stream: :class:`StreamValue` as it is stored.
+
+Every layout is checked as by Redis's ``sanitize-dump-payload yes``, so no loaded value is inconsistent. Damage raises
+RdbError with Redis's text, and an incomplete buffer raises ShortRead. There are no other exceptions. Memory is
+allocated for bytes that were read, never for a stated count.
+
+Lists and tables can continue after a ShortRead (``ShortRead.read_rest``). Their earlier bytes are gone by then, so the
+nodes of a list are repaired here, one at a time, and not by reading the value again as in damaged_values.py.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from array import array
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain, islice
+from typing import Any, Final
+
+from cluster.base.errors import DeepDamage, RdbError
+from cluster.base.native.members import MEMBER_TABLE, MemberTable, RankedTable, ranked
+from cluster.base.native.snapshots import packed_nodes
+from cluster.base.settings import Settings
+from cluster.store.keyspace.hashes import HashValue
+from cluster.store.keyspace.lists import ListValue
+from cluster.store.keyspace.members import SMALL_MEMBERS, table_of
+from cluster.store.keyspace.sets import SetValue
+from cluster.store.keyspace.sorted_sets import SortedSetValue
+from cluster.store.persistence import intset, listpack, stream_layout, ziplist, zipmap
+from cluster.store.persistence.added_types import read_added
+from cluster.store.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead, parse_double
+from cluster.store.persistence.rdb_format import RdbType, module_type_name
+
+
+class ValueKind(enum.Enum):
+    """The data types with the names that TYPE returns."""
+
+    STRING = "string"
+    LIST = "list"
+    SET = "set"
+    HASH = "hash"
+    ZSET = "zset"
+    STREAM = "stream"
+    ADDED = "added"
+    """One of added_types.py, which has the name."""
+
+
+class EmptyValue(Exception):
+    """A collection without elements. An old bug wrote some; loading skips them, RESTORE refuses them."""
+
+
+PACKED_NODE: Final = 2
+PLAIN_NODE: Final = 1
+
+LOST_ENTRIES: Final = "damaged listpack; the unreadable entries are lost"
+WRONG_LENGTHS: Final = "listpack with wrong lengths or a wrong count"
+_DAMAGED_LIST_NODE: Final = "Listpack integrity check failed."
+
+_Portions = Callable[[bytes], Iterator[list[bytes]]]
+_LIST_PORTION: Final = 256
+MANY: Final = 512
+"""Collections with more elements are read directly into a table, without a list or dict of all elements. Loading a file
+therefore allocates at most ten times its size."""
+_SHORT_BYTES: Final = 2048
+_PACKED: Final = bytes((PACKED_NODE,))
+
+
+# Strings and lists --------------------------------------------------------------------------------------------
+
+
+def _read_string(cursor: Cursor) -> bytes:
+    return cursor.string()
+
+
+def _count(cursor: Cursor) -> int:
+    count = cursor.length()
+    if count == 0:
+        raise EmptyValue
+    return count
+
+
+def _read_list(cursor: Cursor) -> ListValue:
+    elements = ListValue()
+    left = _count(cursor)
+    while left > 0:
+        portion = min(left, _LIST_PORTION)
+        elements.push_right([cursor.string() for _ in range(portion)])
+        left -= portion
+    return elements
+
+
+def _unpacked(cursor: Cursor, blob: bytes, portions: _Portions, complaint: str) -> tuple[list[bytes], Iterator[bytes]]:
+    """Return the entries of a structure that is stored as a string: a list if they are few, else an iterator."""
+    entries = _entries(cursor, portions(blob), complaint)
+    few = list(islice(entries, 2 * MANY + 1))
+    if len(few) <= 2 * MANY:
+        return few, iter(())
+    return [], chain(few, entries)
+
+
+def _entries(cursor: Cursor, portions: Iterator[list[bytes]], complaint: str) -> Iterator[bytes]:
+    try:
+        for portion in portions:
+            yield from portion
+    except RdbError as damage:
+        raise cursor.error(complaint) from damage
+
+
+def readable_entries(cursor: Cursor, blob: bytes, complaint: str, element_entries: int = 0) -> list[bytes]:
+    """Return the entries of a listpack, and repair it if the cursor accepts damage. See ``listpack.repair``."""
+    try:
+        return listpack.decode(blob)
+    except DeepDamage:
+        repaired, is_cut = listpack.repair(blob, element_entries)
+        cursor.forgive(complaint, LOST_ENTRIES if is_cut else WRONG_LENGTHS)
+        return listpack.decode(repaired)
+    except RdbError as damage:
+        raise cursor.error(complaint) from damage
+
+
+def _append(elements: ListValue, cursor: Cursor, portions: _Portions, complaint: str) -> None:
+    """Append the entries of a structure that is stored as a string."""
+    _append_blob(elements, cursor.string(), cursor, portions, complaint)
+
+
+def _append_blob(elements: ListValue, blob: bytes, cursor: Cursor, portions: _Portions, complaint: str) -> None:
+    if portions is listpack.portions and (nodes := packed_nodes(blob)):
+        elements.push_nodes(nodes)
+        return
+    try:
+        for portion in portions(blob):
+            elements.push_right(portion)
+    except RdbError as damage:
+        raise cursor.error(complaint) from damage
+
+
+def _not_empty(elements: ListValue) -> ListValue:
+    if not len(elements):
+        raise EmptyValue
+    return elements
+
+
+def _read_list_ziplist(cursor: Cursor) -> ListValue:
+    elements = ListValue()
+    _append(elements, cursor, ziplist.portions, "List ziplist integrity check failed.")
+    return _not_empty(elements)
+
+
+def _read_quicklist(cursor: Cursor) -> ListValue:
+    elements = ListValue()
+    for _ in range(_count(cursor)):
+        _append(elements, cursor, ziplist.portions, "Ziplist integrity check failed.")
+    return _not_empty(elements)
+
+
+def _read_one_node(cursor: Cursor) -> ListValue | list[bytes]:
+    """Read the only node of a list, as most lists have. A short one stays a Python list, which is faster to pack."""
+    blob = cursor.string()
+    if len(blob) > _SHORT_BYTES:
+        elements = ListValue()
+        _append_blob(elements, blob, cursor, listpack.portions, _DAMAGED_LIST_NODE)
+        return elements
+    try:
+        few = listpack.decode(blob)
+    except RdbError as damage:
+        raise cursor.error(_DAMAGED_LIST_NODE) from damage
+    if not few:
+        raise EmptyValue
+    return few
+
+
+def _read_quicklist_2(cursor: Cursor) -> ListValue | list[bytes]:
+    count = _count(cursor)
+    if count == 1 and cursor.data.startswith(_PACKED, cursor.position):
+        cursor.position += len(_PACKED)
+        return _read_one_node(cursor)
+    return read_list_nodes(ListValue(), count, cursor)
+
+
+def read_list_nodes(elements: ListValue, count: int, cursor: Cursor) -> ListValue:
+    """Append the next ``count`` nodes of a quicklist to ``elements``, and return that list."""
+    for done in range(count):
+        start = cursor.position
+        try:
+            _append_node(elements, cursor)
+        except ShortRead as short:
+            cursor.position, short.read_rest = start, partial(read_list_nodes, elements, count - done)
+            raise
+    return _not_empty(elements)
+
+
+def _append_node(elements: ListValue, cursor: Cursor) -> None:
+    container = cursor.length()
+    if container not in (PLAIN_NODE, PACKED_NODE):
+        raise cursor.error("Quicklist integrity check failed.")
+    blob = cursor.string()
+    if container == PLAIN_NODE:
+        if not blob:
+            raise cursor.error(UNREADABLE)
+        elements.push_right([blob])
+        return
+    size = len(elements)
+    try:
+        _append_blob(elements, blob, cursor, listpack.portions, _DAMAGED_LIST_NODE)
+    except RdbError:
+        elements.drop_right(len(elements) - size)
+        elements.push_right(readable_entries(cursor, blob, _DAMAGED_LIST_NODE, 1))
+
+
+# Sets ---------------------------------------------------------------------------------------------------------
+
+
+def _distinct(members: list[bytes], cursor: Cursor) -> list[bytes]:
+    if len(set(members)) != len(members):
+        raise cursor.error("Duplicate set members detected")
+    return members
+
+
+def _check_claim(count: int, cursor: Cursor) -> None:
+    """Raise ShortRead if there are fewer bytes than elements, before memory is allocated for them."""
+    left = len(cursor.data) - cursor.position
+    if count > left:
+        raise ShortRead(count - left)
+
+
+def _table(count: int, cursor: Cursor, *, has_texts: bool) -> MemberTable[Any]:
+    """Read ``count`` members or fields directly into a table, without another copy of them."""
+    if count > MANY:
+        _check_claim(count, cursor)
+    return _fill_table(MEMBER_TABLE(has_texts), count, has_texts, cursor)
+
+
+def _fill_table(table: MemberTable[Any], count: int, has_texts: bool, cursor: Cursor) -> MemberTable[Any]:
+    """Read members or fields until the table has ``count``."""
+    cursor.position = table.load_rdb(cursor.data, cursor.position, count - len(table))
+    for _ in range(len(table), count):
+        start = cursor.position
+        try:
+            member, text = cursor.string(), cursor.string() if has_texts else None
+        except ShortRead as short:
+            cursor.position, short.read_rest = start, partial(_fill_table, table, count, has_texts)
+            raise
+        if not table.set(member, text):
+            raise cursor.error("Duplicate hash fields detected" if has_texts else "Duplicate set members detected")
+    return table
+
+
+def _read_set(cursor: Cursor) -> list[bytes] | MemberTable[None]:
+    count = _count(cursor)
+    if count <= SMALL_MEMBERS:
+        return _distinct([cursor.string() for _ in range(count)], cursor)
+    return _table(count, cursor, has_texts=False)
+
+
+def _read_set_intset(cursor: Cursor) -> array[int]:
+    blob = cursor.string()
+    try:
+        return intset.decode(blob)
+    except RdbError as damage:
+        raise cursor.error("Intset integrity check failed.") from damage
+
+
+def _read_set_listpack(cursor: Cursor) -> list[bytes] | MemberTable[None]:
+    blob = cursor.string()
+    members, many = _unpacked(cursor, blob, listpack.portions, "Set listpack integrity check failed.")
+    if members:
+        if len(set(members)) != len(members):
+            raise cursor.error("Duplicate set members detected") from DeepDamage("members are not distinct")
+        return members
+    counted = _Counted((member, None) for member in many)
+    table = table_of(counted, has_texts=False)
+    if len(table) != counted.count:
+        raise cursor.error("Duplicate set members detected") from DeepDamage("members are not distinct")
+    if not counted.count:
+        raise EmptyValue
+    return table
+
+
+# Hashes -------------------------------------------------------------------------------------------------------
+
+
+def _read_hash(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
+    count = _count(cursor)
+    if count > max(MANY, cursor.compact_hash_limit):
+        return _table(count, cursor, has_texts=True)
+    fields: dict[bytes, bytes] = {}
+    for _ in range(count):
+        field = cursor.string()
+        if field in fields:
+            if count > cursor.compact_hash_limit:
+                raise cursor.error("Duplicate hash fields detected")
+            raise cursor.error("Hash with dup elements") from DeepDamage("names are not distinct")
+        fields[field] = cursor.string()
+    return fields
+
+
+def _pairs(cursor: Cursor, portions: _Portions, complaint: str) -> dict[bytes, bytes] | MemberTable[bytes]:
+    """Read a structure of alternating names and values, whose names must be distinct."""
+    blob = cursor.string()
+    entries, many = _unpacked(cursor, blob, portions, complaint)
+    if not entries and cursor.compact_hash_limit > MANY:  # A compact hash keeps the order of its fields.
+        entries = list(many)
+    pairs: dict[bytes, bytes] | MemberTable[bytes]
+    if entries:
+        pairs, count = dict(zip(entries[::2], entries[1::2], strict=False)), len(entries)
+    else:
+        counted = _Counted(_couples(many))
+        pairs = table_of(counted, has_texts=True)
+        count = 2 * counted.count
+    if not count:
+        raise EmptyValue
+    if len(pairs) * 2 != count:
+        # Redis always checks the older layouts, because it converts them.
+        reason = "names are not distinct"
+        raise cursor.error(complaint) from DeepDamage(reason) if portions is listpack.portions else RdbError(reason)
+    return pairs
+
+
+def _couples(entries: Iterator[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    """Yield entries in pairs. A single last entry comes twice, so that the check for duplicates finds it."""
+    for name in entries:
+        text = next(entries, None)
+        if text is None:
+            yield name, b"0"
+            yield name, b"0"
+        else:
+            yield name, text
+
+
+class _Counted:
+    """An iterable for one iteration that counts its items."""
+
+    def __init__(self, items: Iterator[Any]) -> None:
+        self._items = items
+        self.count = 0
+
+    def __iter__(self) -> Iterator[Any]:
+        for item in self._items:
+            self.count += 1
+            yield item
+
+
+def _read_hash_zipmap(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
+    return _pairs(cursor, zipmap.portions, "Zipmap integrity check failed.")
+
+
+def _read_hash_ziplist(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
+    return _pairs(cursor, ziplist.portions, "Hash ziplist integrity check failed.")
+
+
+def _read_hash_listpack(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
+    return _pairs(cursor, listpack.portions, "Hash listpack integrity check failed.")
+
+
+# Sorted sets --------------------------------------------------------------------------------------------------
+
+
+def _read_scored(cursor: Cursor, *, is_binary: bool) -> RankedTable:
+    count = _count(cursor)
+    if count > MANY:
+        _check_claim(count, cursor)
+    return _fill_scores(ranked(()), count, is_binary, cursor)
+
+
+def _fill_scores(scores: RankedTable, count: int, is_binary: bool, cursor: Cursor) -> RankedTable:
+    """Read members with their scores until the table has ``count``."""
+    if is_binary:
+        cursor.position = scores.load_rdb(cursor.data, cursor.position, count - len(scores))
+    read_score = cursor.double if is_binary else cursor.text_double
+    for number in range(len(scores), count):
+        start = cursor.position
+        try:
+            member, score = cursor.string(), read_score()
+        except ShortRead as short:
+            cursor.position, short.read_rest = start, partial(_fill_scores, scores, count, is_binary)
+            raise
+        if math.isnan(score):
+            raise cursor.error("Zset with NAN score detected")
+        scores.set(member, score)
+        if len(scores) == number:
+            raise cursor.error("Duplicate zset fields detected")
+    return scores
+
+
+def _read_zset(cursor: Cursor) -> dict[bytes, float] | RankedTable:
+    return _read_scored(cursor, is_binary=False)
+
+
+def _read_zset_2(cursor: Cursor) -> dict[bytes, float] | RankedTable:
+    return _read_scored(cursor, is_binary=True)
+
+
+def _scored_pairs(cursor: Cursor, portions: _Portions, complaint: str) -> dict[bytes, float] | RankedTable:
+    blob = cursor.string()
+    entries, many = _unpacked(cursor, blob, portions, complaint)
+    counted = _Counted(_couples(iter(entries) if entries else many))
+    pairs = ((member, _score(text, cursor)) for member, text in counted)
+    scores = dict(pairs) if entries else ranked(pairs)
+    if not counted.count:
+        raise EmptyValue
+    if len(scores) != counted.count:
+        reason = "members are not distinct"
+        raise cursor.error(complaint) from DeepDamage(reason) if portions is listpack.portions else RdbError(reason)
+    return scores
+
+
+def _score(text: bytes, cursor: Cursor) -> float:
+    score = parse_double(text)
+    if score is None or math.isnan(score):
+        raise cursor.error("Zset with NAN score detected") from DeepDamage("a score that is not a number")
+    return score
+
+
+def _read_zset_ziplist(cursor: Cursor) -> dict[bytes, float] | RankedTable:
+    return _scored_pairs(cursor, ziplist.portions, "Zset ziplist integrity check failed.")
+
+
+def _read_zset_listpack(cursor: Cursor) -> dict[bytes, float] | RankedTable:
+    return _scored_pairs(cursor, listpack.portions, "Zset listpack integrity check failed.")
+
+
+# Modules ------------------------------------------------------------------------------------------------------
+
+
+def _refuse_module(cursor: Cursor) -> Any:
+    name = module_type_name(cursor.length())
+    raise cursor.error(f"The RDB file contains module data I can't load: no matching module type '{name}'")
+
+
+Reader = Callable[[Cursor], Any]
+
+DECODERS: Final[dict[int, tuple[ValueKind | None, Reader]]] = {
+    int(RdbType.STRING): (ValueKind.STRING, _read_string),
+    int(RdbType.LIST): (ValueKind.LIST, _read_list),
+    int(RdbType.SET): (ValueKind.SET, _read_set),
+    int(RdbType.ZSET): (ValueKind.ZSET, _read_zset),
+    int(RdbType.HASH): (ValueKind.HASH, _read_hash),
+    int(RdbType.ZSET_2): (ValueKind.ZSET, _read_zset_2),
+    int(RdbType.MODULE): (None, _refuse_module),
+    int(RdbType.MODULE_2): (ValueKind.ADDED, read_added),
+    int(RdbType.HASH_ZIPMAP): (ValueKind.HASH, _read_hash_zipmap),
+    int(RdbType.LIST_ZIPLIST): (ValueKind.LIST, _read_list_ziplist),
+    int(RdbType.SET_INTSET): (ValueKind.SET, _read_set_intset),
+    int(RdbType.ZSET_ZIPLIST): (ValueKind.ZSET, _read_zset_ziplist),
+    int(RdbType.HASH_ZIPLIST): (ValueKind.HASH, _read_hash_ziplist),
+    int(RdbType.LIST_QUICKLIST): (ValueKind.LIST, _read_quicklist),
+    int(RdbType.STREAM_LISTPACKS): (ValueKind.STREAM, stream_layout.read_version_1),
+    int(RdbType.HASH_LISTPACK): (ValueKind.HASH, _read_hash_listpack),
+    int(RdbType.ZSET_LISTPACK): (ValueKind.ZSET, _read_zset_listpack),
+    int(RdbType.LIST_QUICKLIST_2): (ValueKind.LIST, _read_quicklist_2),
+    int(RdbType.STREAM_LISTPACKS_2): (ValueKind.STREAM, stream_layout.read_version_2),
+    int(RdbType.SET_LISTPACK): (ValueKind.SET, _read_set_listpack),
+    int(RdbType.STREAM_LISTPACKS_3): (ValueKind.STREAM, stream_layout.read_version_3),
+    int(RdbType.STREAM_LISTPACKS_4): (ValueKind.STREAM, stream_layout.read_version_4),
+    int(RdbType.STREAM_LISTPACKS_5): (ValueKind.STREAM, stream_layout.read_version_5),
+}
+
+
+def list_of(decoded: ListValue | list[bytes], settings: Settings) -> ListValue:
+    """Return a new list as it is stored, in the encoding that its size requires."""
+    value = decoded if isinstance(decoded, ListValue) else ListValue.of(decoded)
+    value.check_growth(settings)
+    return value
+
+
+def _set_of(members: list[bytes] | array[int] | MemberTable[None], settings: Settings) -> SetValue:
+    if isinstance(members, array):
+        value = SetValue.of_integers(members, settings.set_max_intset_entries)
+    else:
+        value = SetValue.of(members, settings.set_max_intset_entries)
+    value.choose_encoding(settings)
+    return value
+
+
+Factory = Callable[[Any, Settings], Any]
+FACTORIES: Final[dict[ValueKind, Factory]] = {
+    ValueKind.STRING: lambda text, settings: text,
+    ValueKind.LIST: list_of,
+    ValueKind.SET: _set_of,
+    ValueKind.HASH: HashValue.of,
+    ValueKind.ZSET: SortedSetValue.of,
+    ValueKind.STREAM: lambda stream, settings: stream,
+    ValueKind.ADDED: lambda value, settings: value,
+}
+_SCORES_IN_LISTPACK: Final = frozenset({int(RdbType.ZSET_ZIPLIST), int(RdbType.ZSET_LISTPACK)})
+DEFAULTS: Final = Settings()
+"""The settings of a server with the default encodings."""
+
+
+def read_decoded(code: int, cursor: Cursor) -> tuple[ValueKind, Any]:
+    """Read the value of type ``code`` at the cursor as decoded data."""
+    decoder = DECODERS.get(code)
+    if decoder is None:
+        raise cursor.error(f"Unknown RDB encoding type {code}")
+    kind, read = decoder
+    decoded = read(cursor)
+    assert kind is not None  # Only the old format of modules has no kind, and its reader always raises an error.
+    return kind, decoded
+
+
+def read_rest_of_value(code: int, read_rest: Reader, cursor: Cursor, settings: Settings) -> Any:
+    """Finish a value of type ``code`` with the function from a ShortRead, and return it as the keyspace stores it."""
+    kind = DECODERS[code][0]
+    assert kind is not None
+    return value_of(code, kind, read_rest(cursor), settings)
+
+
+def value_of(code: int, kind: ValueKind, decoded: Any, settings: Settings) -> Any:
+    """Create the keyspace's value from decoded data that was read as type ``code``."""
+    if code in _SCORES_IN_LISTPACK:
+        return SortedSetValue.of(decoded, settings, is_listpack=True)
+    return FACTORIES[kind](decoded, settings)

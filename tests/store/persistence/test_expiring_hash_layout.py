@@ -1,0 +1,74 @@
+"""Tests of damaged hashes with expiring fields. tests/interop/test_newer_data.py has those of the real servers."""
+
+from __future__ import annotations
+
+import struct
+
+import pytest
+
+from cluster.base.compat.families import Family
+from cluster.base.errors import RdbError
+from cluster.base.native.listpack_entries import encode_listpack
+from cluster.base.native.rdb_strings import encode_string
+from cluster.store.keyspace.expiring_hashes import LATEST_MS
+from cluster.store.persistence.dump_payload import dump, restore
+
+time = struct.Struct("<q").pack
+
+
+def compact(*entries: bytes) -> bytes:
+    return b"\x19" + time(5) + encode_string(encode_listpack(entries), compress=False)
+
+
+def payload(body: bytes, version: int) -> bytes:
+    return body + bytes((version, 0)) + bytes(8)
+
+
+SOUND = [
+    (b"\x16\2\1a\1x" + time(5) + b"\1b\1y" + time(-1), 80),
+    (b"\x18" + time(5) + b"\2\1\1a\1x\0\1b\1y", 12),
+    (compact(b"a", b"x", b"5", b"b", b"y", b"0"), 12),
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("body", "version"), SOUND)
+def test_a_changed_byte_gives_an_error_or_a_value_that_can_be_saved(body: bytes, version: int) -> None:
+    value = restore(payload(body, version), check_crc=False)
+    assert (value.fields, value.times) == ({b"a": b"x", b"b": b"y"}, {b"a": 5})
+    for place in range(1, len(body)):
+        for byte in (0, 1, 3, 0x3F, 0x61, 0x7F, 0x80, 0x81, 0xC0, 0xC3, 0xF4, 0xFF):
+            damaged = payload(body[:place] + bytes((byte,)) + body[place + 1 :], version)
+            try:
+                value = restore(damaged, check_crc=False, accepts_damage=True)
+            except RdbError:
+                continue
+            for family in Family:
+                assert restore(dump(value, family=family)).fields == value.fields
+
+
+@pytest.mark.parametrize(
+    ("body", "version"),
+    [
+        *((body[:-1], version) for body, version in SOUND),
+        *((body, 12 if version == 80 else 80) for body, version in SOUND),
+        (b"\x16\0", 80),
+        (b"\x16\x81" + b"\xff" * 8, 80),
+        (b"\x16\1\1a\1x" + time(-2), 80),
+        (b"\x16\2" + (b"\1a\1x" + time(5)) * 2, 80),
+        (b"\x18" + time(2**48) + b"\1\1\1a\1x", 12),
+        (compact(), 12),
+        (compact(b"a", b"x"), 12),
+        (compact(b"a", b"x", b"soon"), 12),
+        (compact(b"a", b"x", b"-1"), 12),
+    ],
+)
+def test_refusals(body: bytes, version: int) -> None:
+    with pytest.raises(RdbError, match="Bad data format"):
+        restore(payload(body, version), check_crc=False, accepts_damage=True)
+
+
+@pytest.mark.parametrize(("given_ms", "stored_ms"), [(0, 1), (2**63 - 1, LATEST_MS)])
+def test_the_times_of_valkey_fit_into_the_format_of_redis(given_ms: int, stored_ms: int) -> None:
+    value = restore(payload(b"\x16\1\1a\1x" + time(given_ms), 80), check_crc=False)
+    assert restore(dump(value, family=Family.REDIS)).expire_at(b"a") == stored_ms
