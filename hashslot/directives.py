@@ -12,7 +12,7 @@ Directives = Mapping[str, Any]
 _WORD: Final = re.compile(
     rb"""\s*+(?!\Z)([^ \t\r\n"']*+)(?:"((?:[^"\\]++|\\.)*+)"|'((?:[^'\\]++|\\'|\\(?!'))*+)')?(?=\s|\Z)""", re.DOTALL
 )
-"""Blanks, bare bytes, and perhaps a part in double or single quotes, as in ``split_inline`` of cluster/resp."""
+"""Blanks, bare bytes, and perhaps a part in double or single quotes, as in ``split_inline`` of cluster/base/resp."""
 _ESCAPE: Final = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))", re.DOTALL)
 _ESCAPED: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 

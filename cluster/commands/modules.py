@@ -161,7 +161,7 @@ def _declare() -> None:
         for name, (arity, flags, keys, module, summary) in rows.items():
             docs = {"summary": summary, "group": "module", "module": owner}
             metadata = Metadata(arity, f"{flags} module", _categories(name, flags), keys=keys, docs=docs)
-            late = _LateHandler(f"cluster.{directory}.{module}", name, flags)
+            late = _LateHandler(f"cluster.extensions.{directory}.{module}", name, flags)
             handler = _unless_unused(late.run) if name == "ft._definitions" else late.run
             command(name, Flag.IMPORTS_LATE, metadata=metadata)(handler)
 

@@ -53,7 +53,7 @@ def test_the_functions_that_rows_name_have_the_types_of_their_callers() -> None:
     """mypy checks each function against its annotations, but cannot follow a name in a row to the function."""
     for rows, package in ((modules._JSON, "documents"), (modules._SEARCH, "search")):
         for name, (*_, module, _summary) in rows.items():
-            handler = getattr(importlib.import_module(f"cluster.{package}.{module}"), name.replace(".", "_"))
+            handler = getattr(importlib.import_module(f"cluster.extensions.{package}.{module}"), name.replace(".", "_"))
             parameters, result = _annotations(handler)
             assert parameters == ["Session", "list[bytes]"], name
             assert result in ("bytes", "bytes | None"), name

@@ -32,17 +32,11 @@ _MARKERS: Final = {"release": RELEASE, "story": TEST, "ci": TEST_ALL, "slow": _S
 _NEEDS: Final = ("real_redis", "newer_servers", "isolated")
 _LATER_DIRECTORIES: Final = (
     *("tests/chaos/", "tests/hashslot/", "tests/interop/", "tests/laptop/", "tests/base/native/"),
-    *(
-        "tests/admin/watch/",
-        "tests/checks/",
-        "tests/docs/",
-        "tests/extensions/documents/",
-        "tests/extensions/search/",
-        "tests/simulation/",
-    ),
+    *("tests/admin/watch/", "tests/checks/", "tests/docs/", "tests/simulation/"),
+    *("tests/extensions/documents/", "tests/extensions/search/"),
 )
 """Tests in the first row, and those with one of `_NEEDS`, need processes or programs that `make test` does not have.
-Those in the second row need neither, and run later to keep `make test` short."""
+Those in the other rows need neither, and run later to keep `make test` short."""
 _LATER_MARKERS: Final = "|".join((*(marker for marker, tier in _MARKERS.items() if tier != TEST), *_NEEDS))
 _MARKS_WHOLE_FILE: Final = re.compile(rf"^pytestmark = .*\bpytest\.mark\.({_LATER_MARKERS})\b(?!\()", re.MULTILINE)
 _PROFILES: Final = {frozenset({TEST}): "quick", frozenset({TEST_ALL}): "quarter"}

@@ -1,4 +1,4 @@
-"""The entries of listpacks, read and written. store/persistence/listpack.py describes the format; listpack.c is the C."""
+"""Reads and writes the entries of listpacks, as listpack.c does. store/persistence/listpack.py has the format."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The loops over the registers of a HyperLogLog (store/keyspace/hyperloglog.py). The compiled build has them in registers.c.
+"""The loops over the registers of a HyperLogLog (store/keyspace/hyperloglog.py), as in registers.c.
 
 This module is the reference. It leaves long loops to Python's own C: base64 unpacks the registers to one byte each,
 because it also splits bytes into groups of six bits.

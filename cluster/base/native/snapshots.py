@@ -128,5 +128,5 @@ untrack_list: Final = chosen("untrack_list", _keep_tracked)
 """``untrack_list(elements)`` hides a list from the garbage collector, and returns it. The list must only ever contain
 bytes, so that it cannot be part of a reference cycle."""
 pack_entries: Final = chosen("pack_entries", _pack_nothing)
-"""``pack_entries(code, entries)`` returns a collection as store/keyspace/packed.py lays it out; None if it stays unpacked."""
+"""``pack_entries(code, entries)`` returns a packed collection (store/keyspace/packed.py); None if it stays unpacked."""
 unpack_entries: Final = chosen("unpack_entries", _unpack_nothing)

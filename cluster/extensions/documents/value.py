@@ -35,7 +35,7 @@ class JsonValue:
 
     def __init__(self, text: bytes) -> None:
         self._json_text: bytes | None = _trimmed(text)
-        """None after a change of the open tree. The RDB writer in C reads this slot (store/persistence/added_types.py)."""
+        """None after a change of the open tree. The RDB writer in C reads this slot (see added_types.py)."""
         self.size = len(text)
 
     @property

@@ -1,4 +1,4 @@
-"""The interface through which automatic bootstrap (cluster/extensions/bootstrap/) inspects and resets a durable shard."""
+"""The interface through which automatic bootstrap (extensions/bootstrap/) inspects and resets a durable shard."""
 
 from __future__ import annotations
 

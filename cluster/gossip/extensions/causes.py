@@ -1,4 +1,4 @@
-"""The causes of a failover or of a stop, as values. The engines name them, and cluster/extensions/history/ keeps them."""
+"""The causes of a failover or of a stop, as values. The engines name them, and the event history keeps them."""
 
 from __future__ import annotations
 

@@ -39,9 +39,7 @@ class MessageFlags(enum.IntFlag):
     MEET_SAVED = 2  # The same bit in a PONG: the MEET need not be repeated (invitations.py). Not in Redis.
     EXT_DATA = 4  # The body may carry ping extensions. Nodes after Redis 7.0 answer it with their own.
     WAITS_TO_STOP = 8  # From a node in its shutdown delay (failover/shutdowns/shutdown_delay.py). Not in Redis.
-    CLAIMS_ROLE = (
-        16  # From a replica that will take over to balance the zones (extensions/bootstrap/zones.py). Not in Redis.
-    )
+    CLAIMS_ROLE = 16  # From a replica that will take over to balance the zones (see bootstrap). Not in Redis.
     # To a replica whose master has been unresponsive since all stopped (cluster_shutdown.py). Not in Redis.
     VOUCHES = 32
     STOPPING = 64  # From a node that is shutting down. Redis neither sends nor reads this flag.

@@ -27,9 +27,9 @@ from cluster.gossip.wire.profiles import NO_PROFILE, Profile
 from cluster.gossip.wire.publish import Publish as Publish
 
 SHARING_MODULE_ID: Final = int.from_bytes(b"HsShared")
-"""The id in the MODULE messages that carry the traffic of cluster/extensions/sharing. Their type is the kind of records."""
+"""The id in the MODULE messages of cluster/extensions/sharing. Their type is the kind of records."""
 BOOTSTRAP_MODULE_ID: Final = int.from_bytes(b"HashForm")
-"""The same for cluster/bootstrap."""
+"""The same for cluster/extensions/bootstrap."""
 
 
 assert len(MessageType) == MESSAGE_TYPE_COUNT

@@ -1,4 +1,4 @@
-"""Applies the ACL users, function libraries and search indexes that cluster/extensions/sharing/ replicates to all nodes.
+"""Applies the ACL users, function libraries and search indexes that extensions/sharing/ replicates to all nodes.
 
 * Entry points: start.py, adapter.py (``server.sharing``, which is None while nothing is shared).
 * Record types: kind.py (the base class), users.py with user_lines.py and earlier_lines.py, libraries.py, indexes.py.

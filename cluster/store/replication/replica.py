@@ -194,7 +194,7 @@ class Replica:
     replicas."""
     key: bytes = b""
     node_id: str = ""
-    """In a durable shard: the key that the link has sent, and the node with its address (extensions/durability/identities.py)."""
+    """In a durable shard: the key that the link has sent, and the node with its address (see identities.py)."""
     named_id: str = ""
     """In a durable shard: the node that the link's last acknowledgement has named, without a proof."""
     member_ip: str = ""

@@ -1,4 +1,4 @@
-"""A test for each rule of durable shards, and for each invariant that a module of cluster/extensions/durability/ states."""
+"""A test for each rule of durable shards, and for each invariant that a module of their package states."""
 
 from __future__ import annotations
 

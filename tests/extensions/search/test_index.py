@@ -515,7 +515,7 @@ def test_a_word_that_is_no_utf_8_has_a_stem() -> None:
     ],
 )
 def test_pystemmer_is_required_only_where_it_has_a_wheel(machine: dict[str, str], has_wheel: bool) -> None:
-    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
+    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
     (marker,) = [each.marker for each in map(Requirement, project["dependencies"]) if each.name == "pystemmer"]
     usual = {
         "implementation_name": "cpython",

@@ -22,7 +22,7 @@ from tests.support.differential.vocabulary import Request, without_tie
 
 Arguments = list[dict[str, Any]]
 
-_DOCS = Path(cluster.sessions.__file__).parent / "command_docs.json"
+_DOCS = Path(cluster.store.sessions.__file__).parent / "command_docs.json"
 
 
 def _documented() -> Iterator[tuple[Request, str, Arguments]]:
