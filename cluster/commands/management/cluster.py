@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.base import clock, errors
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import OK, array, bulk, bulk_array, integer, simple
+from cluster.base.resp.integers import atoll
 from cluster.commands.management.cluster_reports import info_lines, links, replicas_of, topology
 from cluster.commands.management.cluster_shared import (
     carry_out,
@@ -40,7 +41,6 @@ from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.ledger import Phase
 from cluster.slots.ranges import bits_to_slots, ranges_to_bits
 from cluster.store.keyspace.database import Database
-from cluster.store.keyspace.strings import atoll
 from cluster.store.sessions.arguments import parse_integer
 from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.metadata import Metadata

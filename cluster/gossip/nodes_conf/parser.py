@@ -13,6 +13,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.base.errors import ConfigError
+from cluster.base.resp.integers import atoll
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, NO_FLAGS, Node, NodeFlags
 from cluster.gossip.nodes_conf.serializer import FLAG_NAMES, NO_FLAGS_NAME
 from cluster.gossip.nodes_conf.variables import BY_NAME, RETIRED, Variable
@@ -28,7 +29,6 @@ from cluster.slots.ranges import (
     is_node_id,
     parse_slot_field,
 )
-from cluster.store.keyspace.strings import atoll
 
 CORRUPTED: Final = "Unrecoverable error: corrupted cluster config file."
 _FLAG_BY_NAME: Final = {name: flag for flag, name in FLAG_NAMES} | {

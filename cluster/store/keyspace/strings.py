@@ -61,28 +61,6 @@ def string_length(value: StringValue) -> int:
     return len(b"%d" % value) if type(value) is int else len(value)  # type: ignore[arg-type]
 
 
-_BLANKS: Final = b" \t\n\v\f\r"
-
-
-def atoi(text: bytes) -> int:
-    """Return the 32-bit number at the start of a text like C's ``atoi``, which keeps the lower half of 64 bits."""
-    number = atoll(text) & 0xFFFFFFFF
-    return number - (1 << 32) if number >= 1 << 31 else number
-
-
-def atoll(text: bytes) -> int:
-    """Return the 64-bit number at the start of a text like C's ``atoll`` and ``strtoll``, or 0 if there is none."""
-    if (usual := parse_int64(text)) is not None:
-        return usual
-    text = text.lstrip(_BLANKS)
-    sign = -1 if text.startswith(b"-") else 1
-    digits = text[1:] if text[:1] in (b"-", b"+") else text
-    end = next((index for index, byte in enumerate(digits) if not 48 <= byte <= 57), len(digits))
-    first = len(digits) - len(digits.lstrip(b"0"))
-    number = sign * int(digits[first : min(end, first + 20)] or b"0")  # Numbers of 20 digits are always beyond 64 bits.
-    return max(INT64_MIN, min(number, INT64_MAX))
-
-
 def encoding(value: StringValue) -> bytes:
     """Return the encoding of a string value (OBJECT ENCODING)."""
     if type(value) is int:

@@ -22,9 +22,9 @@ import attrs
 
 from cluster.base.errors import HashslotError
 from cluster.base.files.text_files import normalized_text
+from cluster.base.resp.integers import atoll
 from cluster.base.resp.parser import split_inline
 from cluster.base.resp.quoting import needs_quotes, quote
-from cluster.store.keyspace.strings import atoll
 
 LINE_BYTES_MAX: Final = 1024
 _TRIMMED: Final = b" \t\r\n"

@@ -29,10 +29,10 @@ import attrs
 
 from cluster.base.errors import RdbError, UnknownRdbFormat
 from cluster.base.native.snapshots import read_keys
+from cluster.base.resp.integers import atoll
 from cluster.base.settings import Settings
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import is_node_id, ranges_to_bits
-from cluster.store.keyspace.strings import atoll
 from cluster.store.persistence.crc64 import crc64
 from cluster.store.persistence.hash_templates import read_template
 from cluster.store.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead

@@ -20,9 +20,9 @@ from typing import Final, Protocol
 import attrs
 
 from cluster.base.compat.wording import reworded
+from cluster.base.resp.integers import atoi
 from cluster.base.resp.quoting import quote
 from cluster.base.settings import Settings
-from cluster.store.keyspace.strings import atoi
 from cluster.store.scripting.conversion import ScriptFailure
 
 BREAKPOINTS_MAX: Final = 64

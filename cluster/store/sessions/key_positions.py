@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.store.keyspace.strings import atoi, parse_int64
+from cluster.base.resp.integers import atoi
+from cluster.store.keyspace.strings import parse_int64
 from cluster.store.sessions.registry import Command, Positions
 
 

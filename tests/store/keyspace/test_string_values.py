@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.store.keyspace.strings import atoi, atoll
+from cluster.base.resp.integers import atoi, atoll
 
 
 @pytest.mark.parametrize(
