@@ -23,7 +23,7 @@ def test_ci_always_runs_a_test_of_each_invariant():
     assert rows
     for row in rows:
         tests = re.findall(r"`([\w/]+)\.py::(\w+)`", row)
-        assert tests or "contracts in `pyproject.toml`" in row, row
+        assert tests or "contracts in `.importlinter`" in row, row
         for path, name in tests:
             module = importlib.import_module(f"tests.{path.replace('/', '.')}")
             assert is_always_in_ci(markers_of(module) | markers_of(getattr(module, name))), name

@@ -11,7 +11,7 @@ and ``owners`` opens the loss window ``unsynced`` with the loaded value. ``repli
 reply, which closes the window.
 
 The rules read the nodes' memory, disks, messages and logs, but decide from their own records. A contract in
-pyproject.toml keeps them from importing the code with which a node decides whose data wins.
+.importlinter keeps them from importing the code with which a node decides whose data wins.
 
 - Acknowledged writes: ``replies``, ``owners``, ``loss_windows``, ``newest_data``.
 - Persistence: ``state_history``, ``files``, ``syncs``, ``exits``.
