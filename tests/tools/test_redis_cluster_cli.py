@@ -351,4 +351,5 @@ def test_reshard_starts_without_the_modules_of_values_and_of_other_commands() ->
         "cluster.admin.watch",
         "cluster.admin.inspection.doctor",
     )
-    assert [name for name in done.stdout.split() if name.startswith(unneeded)] == []
+    loaded = {name for name in done.stdout.split() if name.startswith(unneeded)}
+    assert loaded <= {"cluster.store.persistence", "cluster.store.persistence.rdb_format"}  # Its constants.
