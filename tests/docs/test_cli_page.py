@@ -19,6 +19,8 @@ _SHARES_OPTIONS_WITH = {
 }
 _EXPLAINED_BY_HAND = {"shrink", "watch", "history", "lost-writes", "backup", "restore", "import", "shutdown", "kill"}
 """Commands whose longer help text would only repeat what the manual says."""
+_NEED_AN_EXAMPLE = {"create", "hand-over", "reshard", "call", "copy-config", "rolling-restart", "run"}
+"""The examples of the other commands would only repeat their synopsis with one of the options."""
 
 
 def marked(text: str) -> str:
@@ -81,7 +83,7 @@ def entry(name: str) -> str:
         summary(command) if name in _EXPLAINED_BY_HAND else f"{summary(command)}\n{marked(command.more)}".rstrip(),
         option_table(options),
         reference,
-        f"Example: `{PROGRAM} {command.example}`" if " --" in command.example or "=" in command.example else "",
+        f"Example: `{PROGRAM} {command.example}`" if name in _NEED_AN_EXAMPLE else "",
     ]
     return "\n\n".join(filter(None, paragraphs))
 

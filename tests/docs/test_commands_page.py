@@ -77,7 +77,7 @@ def group_of(name: str, compat_mode: str) -> str:
 
 def shown(names: Iterable[str]) -> str:
     """Return the names in lines. A subcommand stays in one line with its container, so that a search finds it."""
-    text = ", ".join(f"`{name.upper()}`" for name in sorted(names))
+    text = ", ".join(f"`{name.upper()}`" for name in sorted(names) if not name.endswith("|help"))
     return textwrap.fill(text, 110, break_long_words=False, break_on_hyphens=False).replace("|", " ")
 
 

@@ -20,7 +20,8 @@ from cluster.node.config.directives import LATER_NAMES, TABLE, Directive, Effect
 from tests.support.pages import REPOSITORY, cells, title_of, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "directives.md"
-HEADER = "| directive | value | default | CONFIG SET | meaning |\n|---|---|---|---|---|"
+HEADER = "| directive | value | default | meaning |\n|---|---|---|---|"
+IMMUTABLE = " *immutable*"
 
 # These directives work only in files. They are fields of Settings, but not rows of the table.
 FILE_ONLY = {
@@ -55,7 +56,7 @@ def row_text(row: Directive, meaning: str) -> str:
     attribute = "failover_behavior_in_effect" if row.name == "failover-behavior" else row.attribute
     shown = row.kind.show(getattr(Settings(), attribute)).decode()
     default = f"`{shown}`" if shown else "none"
-    may_set = "no" if row.flags & Flag.IMMUTABLE else "protected" if row.flags & Flag.PROTECTED else "yes"
+    mark = IMMUTABLE if row.flags & Flag.IMMUTABLE else " *protected*" if row.flags & Flag.PROTECTED else ""
     alias = f"<br>`{row.alias}`" if row.alias else ""
     alias += "".join(f"<br>`{later.decode()}`" for later, (name, _) in LATER_NAMES.items() if name == row.name.encode())
     meaning = meaning.removesuffix(f": {row.kind.label}")  # The value column has the choices.
@@ -63,7 +64,7 @@ def row_text(row: Directive, meaning: str) -> str:
     if len(known) < len(COMPAT_MODES):
         meaning += f" ({', '.join(known)})"
     meaning = re.sub(r"[\w-]+\.md", lambda name: f"[{title_of(DOCUMENT.with_name(name[0]))}]({name[0]})", meaning)
-    return cells(f"`{row.name}`{alias}", row.kind.label, default, may_set, EFFECT_PREFIXES[row.effect] + meaning)
+    return cells(f"`{row.name}`{alias}{mark}", row.kind.label, default, EFFECT_PREFIXES[row.effect] + meaning)
 
 
 def generated() -> str:
@@ -79,7 +80,9 @@ def generated() -> str:
             else:
                 value, file_effect = FILE_ONLY[field]
                 lines.append(
-                    cells(f"`{field.replace('_', '-')}`", value, "none", "no", EFFECT_PREFIXES[file_effect] + meaning)
+                    cells(
+                        f"`{field.replace('_', '-')}`{IMMUTABLE}", value, "none", EFFECT_PREFIXES[file_effect] + meaning
+                    )
                 )
         parts.append("\n".join(lines))
     return "\n\n".join(parts)
