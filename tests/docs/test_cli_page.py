@@ -17,7 +17,9 @@ _SHARES_OPTIONS_WITH = {
     **dict.fromkeys(["slow-next", "lose-reply"], "fail-next"),
     "run": "up",
 }
-_EXPLAINED_BY_HAND = {"shrink", "watch", "history", "lost-writes", "backup", "restore", "import", "shutdown", "kill"}
+_EXPLAINED_BY_HAND = {
+    "shrink", "hand-over", "watch", "history", "lost-writes", "backup", "restore", "import", "shutdown", "kill",
+}  # fmt: skip
 """Commands whose longer help text would only repeat what the manual says."""
 _NEED_AN_EXAMPLE = {"create", "hand-over", "reshard", "call", "copy-config", "rolling-restart", "run"}
 """The examples of the other commands would only repeat their synopsis with one of the options."""

@@ -20,8 +20,9 @@ from cluster.node.config.directives import LATER_NAMES, TABLE, Directive, Effect
 from tests.support.pages import REPOSITORY, cells, title_of, with_generated
 
 DOCUMENT = REPOSITORY / "docs" / "reference" / "directives.md"
-HEADER = "| directive | value | default | meaning |\n|---|---|---|---|"
+HEADER = "| directive | default (values) | meaning |\n|---|---|---|"
 IMMUTABLE = " *immutable*"
+EVIDENT_KINDS = {"yes, no", "integer", "text"}
 
 # These directives work only in files. They are fields of Settings, but not rows of the table.
 FILE_ONLY = {
@@ -56,15 +57,16 @@ def row_text(row: Directive, meaning: str) -> str:
     attribute = "failover_behavior_in_effect" if row.name == "failover-behavior" else row.attribute
     shown = row.kind.show(getattr(Settings(), attribute)).decode()
     default = f"`{shown}`" if shown else "none"
+    values = "" if row.kind.label in EVIDENT_KINDS or meaning.startswith(row.kind.label) else f" ({row.kind.label})"
     mark = IMMUTABLE if row.flags & Flag.IMMUTABLE else " *protected*" if row.flags & Flag.PROTECTED else ""
     alias = f"<br>`{row.alias}`" if row.alias else ""
     alias += "".join(f"<br>`{later.decode()}`" for later, (name, _) in LATER_NAMES.items() if name == row.name.encode())
-    meaning = meaning.removesuffix(f": {row.kind.label}")  # The value column has the choices.
+    meaning = meaning.removesuffix(f": {row.kind.label}")  # The column of the default has the choices.
     known = [compat_mode for compat_mode in COMPAT_MODES if compat_mode in row.known]
     if len(known) < len(COMPAT_MODES):
         meaning += f" ({', '.join(known)})"
     meaning = re.sub(r"[\w-]+\.md", lambda name: f"[{title_of(DOCUMENT.with_name(name[0]))}]({name[0]})", meaning)
-    return cells(f"`{row.name}`{alias}{mark}", row.kind.label, default, EFFECT_PREFIXES[row.effect] + meaning)
+    return cells(f"`{row.name}`{alias}{mark}", default + values, EFFECT_PREFIXES[row.effect] + meaning)
 
 
 def generated() -> str:
@@ -81,7 +83,9 @@ def generated() -> str:
                 value, file_effect = FILE_ONLY[field]
                 lines.append(
                     cells(
-                        f"`{field.replace('_', '-')}`{IMMUTABLE}", value, "none", EFFECT_PREFIXES[file_effect] + meaning
+                        f"`{field.replace('_', '-')}`{IMMUTABLE}",
+                        f"none ({value})",
+                        EFFECT_PREFIXES[file_effect] + meaning,
                     )
                 )
         parts.append("\n".join(lines))
