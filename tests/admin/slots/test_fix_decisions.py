@@ -138,6 +138,15 @@ def three_kinds(world: World) -> None:
         says=["A has keys in database 2, which B", "cluster-databases 3"],
     ),
     fails(
+        "target's replica lacks a database",
+        FIX,
+        migration("B", "A"),
+        on("AB", settings={"cluster-databases": "2"}),
+        on("B", other_databases={1: {K0: b"v"}}),
+        owns("B", [0]),
+        says="B has keys in database 1, which D",
+    ),
+    fails(
         "durable source names a former master",
         FIX,
         migration(target="E"),
