@@ -30,7 +30,7 @@ RETRY_TIMEOUT_MS = 90_000
 """The time for which a shard may have no master. With the default node timeout, a failover takes a quarter of it."""
 _POLL_MS = 100
 _FIRST_POLL_MS = 5
-_POLL_SHARE = 0.03
+_POLL_SHARE = 0.1
 """The pause between two polls grows by this share of the time so far, so that a short move ends without delay."""
 _SEARCH_EVERY_MS = 1000
 _STARTS_MAX = 3
