@@ -68,7 +68,7 @@ def _store(client: Session, keys: list[tuple[bytes, Any, int | None]], names: li
         if index == seen:
             seen = db.look_ahead(names, index)
         at_ms: int = 0 if expire_ms is None else max(expire_ms, 1)
-        has_replaced = db.remove(key)
+        has_replaced = client.imported_slots is None and db.remove(key)  # No client can tell that in a hidden slot.
         if not (at_ms and client.is_already_expired(at_ms)):
             db.put(key, value)
             if at_ms:

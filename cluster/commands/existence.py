@@ -26,8 +26,7 @@ def _delete(client: Session, argv: list[bytes], *, lazily: bool) -> bytes:
         if index == seen:
             seen = db.look_ahead(argv, index)
         key = argv[index]
-        if db.exists(key):
-            db.delete(key, lazily=lazily)
+        if db.delete_unexpired(key, lazily=lazily):
             db.notify("g", b"del", key)
             count += 1
     return integer(count)

@@ -654,6 +654,17 @@ static PyObject *remove_key(Table *table, PyObject *key)
     return PyBool_FromLong(at != NULL);
 }
 
+static PyObject *remove_simple(Table *table, PyObject *key)
+{
+    if (!is_key(key))
+        return NULL;
+    Item **at = find(table, key);
+    if (!at || is_due(table, *at) || (((*at)->flags & KIND) == PACKED && !((*at)->bytes[(*at)->key_size] & IS_COMPACT)))
+        Py_RETURN_FALSE;
+    PyObject *object = held_by(*at).object;
+    return !object || PyBytes_CheckExact(object) || PyLong_CheckExact(object) ? remove_key(table, key) : Py_NewRef(Py_False);
+}
+
 static PyObject *drain(Table *table, PyObject *limit)
 {
     Py_ssize_t count = PyLong_AsSsize_t(limit);
@@ -1351,21 +1362,47 @@ static PyObject *look_ahead_slots(Table *table, PyObject *slots)
     Py_RETURN_NONE;
 }
 
-static PyObject *slots_part(Table *table, PyObject *slots)
+/* Move the encoded keys, of which `last` is one, to the list of chunks. Return 0 if there is no memory. */
+static int end_chunk(PyObject *chunks, Output *out, const Record *last, int *count)
 {
-    if (!PyList_CheckExact(slots)) {
-        PyErr_SetString(PyExc_TypeError, "slots_part(slots: list)");
+    PyObject *chunk = Py_BuildValue("(y#y#i)", last->key, (Py_ssize_t)last->key_size, out->bytes, (Py_ssize_t)out->size, *count);
+    int is_added = chunk && !PyList_Append(chunks, chunk);
+    Py_XDECREF(chunk);
+    out->size = *count = 0;
+    return is_added;
+}
+
+static PyObject *slots_part(Table *table, PyObject *args)
+{
+    PyObject *slots;
+    Py_ssize_t text_bytes, chunk_bytes;
+    if (!PyArg_ParseTuple(args, "O!nn", &PyList_Type, &slots, &text_bytes, &chunk_bytes))
         return NULL;
-    }
-    PyObject *values = PyDict_New(), *expiries = PyDict_New();
-    int is_complete = values && expiries;
-    for (Py_ssize_t place = 0; is_complete && place < PyList_GET_SIZE(slots); place++) {
+    PyObject *chunks = PyList_New(0), *values = PyDict_New(), *expiries = PyDict_New();
+    int done = chunks && values && expiries, count = 0;
+    uint8_t digits[INT64_TEXT_MAX_BYTES];
+    Record record = {0};
+    Output out;
+    begin(&out);
+    for (Py_ssize_t place = 0; done && place < PyList_GET_SIZE(slots); place++) {
         int slot = read_slot(table, PyList_GET_ITEM(slots, place));
-        is_complete = slot >= 0;
-        for (uint32_t next = is_complete ? table->slots[slot] : 0; is_complete && next; next = LINKS(table)[next - 1].next)
-            is_complete = copy_entry(table, ENTRIES(&table->index)[next - 1], values, expiries);
+        done = slot >= 0;
+        for (uint32_t next = done ? table->slots[slot] : 0; done && next; next = LINKS(table)[next - 1].next) {
+            const Item *entry = ENTRIES(&table->index)[next - 1];
+            int kind = entry->flags & KIND;
+            if (kind == OBJECT || (size_t)entry->key_size + (kind == TEXT ? entry->value_size : 0) >= (size_t)text_bytes) {
+                done = copy_entry(table, entry, values, expiries);
+                continue;
+            }
+            count++;
+            done = borrow_entry(&record, table, entry, NULL, digits) && append_record(&out, &record, 0) &&
+                   (out.size < (size_t)chunk_bytes || end_chunk(chunks, &out, &record, &count));
+        }
     }
-    PyObject *result = is_complete ? PyTuple_Pack(2, values, expiries) : NULL;
+    done = done && (!count || end_chunk(chunks, &out, &record, &count));
+    PyObject *result = done ? PyTuple_Pack(3, chunks, values, expiries) : NULL;
+    end(&out);
+    Py_XDECREF(chunks);
     Py_XDECREF(values);
     Py_XDECREF(expiries);
     return result;
@@ -1479,6 +1516,12 @@ static PyObject *look_ahead_keys(Table *table, PyObject *const *args, Py_ssize_t
         if (PyBytes_CheckExact(PyList_GET_ITEM(args[0], at)))
             keys[count++] = PyList_GET_ITEM(args[0], at);
     load(&table->index, keys, count);
+    for (int number = 0; table->index.count && number < count; number++) { /* the rest of the entry, or the next one */
+        uint32_t hash = (uint32_t)PyObject_Hash(keys[number]);
+        const Item *entry = *bucket_of(&table->index, hash);
+        if (entry)
+            __builtin_prefetch(entry->hash == hash ? entry->bytes + entry->key_size : (const char *)entry->next);
+    }
     return PyLong_FromSsize_t(at);
 }
 
@@ -1494,6 +1537,7 @@ static PyMethodDef table_methods[] = {
     METHOD("put", put, METH_FASTCALL),
     METHOD("replace", replace, METH_FASTCALL),
     METHOD("remove", remove_key, METH_O),
+    METHOD("remove_simple", remove_simple, METH_O),
     METHOD("size", size_of_value, METH_FASTCALL),
     METHOD("item", item, METH_FASTCALL),
     METHOD("entries", entries, METH_FASTCALL),
@@ -1531,7 +1575,7 @@ static PyMethodDef table_methods[] = {
     METHOD("expired_among", expired_among, METH_O),
     METHOD("keys_with", keys_with, METH_VARARGS),
     METHOD("look_ahead_slots", look_ahead_slots, METH_O),
-    METHOD("slots_part", slots_part, METH_O),
+    METHOD("slots_part", slots_part, METH_VARARGS),
     METHOD("slot_keys", slot_keys, METH_FASTCALL),
     METHOD("drain_slot", drain_slot, METH_FASTCALL),
     METHOD("count_by_slot", count_by_slot, METH_O),

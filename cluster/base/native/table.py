@@ -30,6 +30,8 @@ from typing import Any, Final
 from cluster.base.native import kernel
 from cluster.base.native.scan_order import NAME_BYTES, ScanOrder
 
+SlotsPart = tuple[list[tuple[bytes, bytes, int]], dict[bytes, Any], dict[bytes, int]]
+"""Chunks, each as one of its keys, its RDB entries and their number; then the other keys' values and expiry times."""
 EXPIRED: Final[Any] = getattr(kernel, "EXPIRED", object())
 """Returned in place of the value of a key that has expired but is still stored."""
 LIST: Final = 1
@@ -269,6 +271,10 @@ class Table:
         for _ in range(min(count, len(self._values))):
             self.remove(self._all_keys()[-1])
         return bool(self._values)
+
+    def remove_simple(self, key: bytes) -> bool:
+        """Remove an unexpired key with bytes, an int or a compact packed value. Return False for any other key."""
+        return type(self.look(key)) in (bytes, int) and self.remove(key)
 
     def drain_slot(self, slot: int, count: int) -> list[bytes]:
         """Remove up to ``count`` keys of a hash slot, the newest first, and return them."""
@@ -589,9 +595,13 @@ class Table:
         """Return those of ``count`` keys from a position on that contain ``text``."""
         return [key for key in self._all_keys()[first : first + count] if text in key]
 
-    def slots_part(self, slots: list[int]) -> tuple[dict[bytes, Any], dict[bytes, int]]:
-        """Return the values and the expiry times of all keys in these hash slots, in the order of :meth:`slot_keys`."""
-        return self._part_of([key for slot in slots for key in self.slot_keys(slot, -1)])
+    def slots_part(self, slots: list[int], text_bytes: int, chunk_bytes: int) -> SlotsPart:
+        """Return all keys of these hash slots, in the order of :meth:`slot_keys`.
+
+        Only C encodes keys: strings and packed values whose key and string have less than ``text_bytes`` together.
+        A chunk ends with the key that takes it to ``chunk_bytes``.
+        """
+        return [], *self._part_of([key for slot in slots for key in self.slot_keys(slot, -1)])
 
     def _part_of(self, keys: list[bytes]) -> tuple[dict[bytes, Any], dict[bytes, int]]:
         return {key: self._values[key] for key in keys}, {

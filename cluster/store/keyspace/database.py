@@ -409,6 +409,14 @@ class Database:
         self.touched(key)
         return True
 
+    def delete_unexpired(self, key: bytes, *, lazily: bool) -> bool:
+        """Delete a key if it :meth:`exists`. This does not copy a small value out of the table to examine it."""
+        if not self.table.remove_simple(key):
+            return self.exists(key) and self.delete(key, lazily=lazily)
+        self.keyspace.has_begun_write = True
+        self.changed(key)
+        return True
+
     def remove(self, key: bytes) -> bool:
         """Remove a key without signalling the change; return False if there is none."""
         self.keyspace.has_begun_write = True

@@ -48,7 +48,7 @@ calls = st.one_of(
         ),
         st.tuples(keys),
     ),
-    st.tuples(st.just("park"), st.tuples(keys)),
+    st.tuples(st.sampled_from(["park", "remove_simple"]), st.tuples(keys)),
     st.just(("unpark", (len(KEYS),))),
     st.tuples(st.just("drain"), st.tuples(st.integers(0, 5))),
     st.just(("scan", (2**64 - 1, 2**63 - 1))),
@@ -105,7 +105,7 @@ def test_both_tables_do_the_same(compiled: ModuleType, steps: list[Any], has_slo
             first, second = (table for _clock, table in both)
             assert first.slot_size(slot) == second.slot_size(slot)
             assert first.slot_keys(slot, 3) == second.slot_keys(slot, 3)
-            assert first.slots_part([slot, 0]) == second.slots_part([slot, 0])
+            assert first.slots_part([slot, 0], 0, 0) == second.slots_part([slot, 0], 0, 0)
 
 
 few_keys = st.sampled_from(KEYS[-14:])
@@ -384,7 +384,7 @@ def test_wrong_arguments_raise_exceptions(compiled: ModuleType) -> None:
             getattr(table, name)(16384)
     for slots in (None, ["text"], [0, 16384]):
         with pytest.raises((TypeError, ValueError)):
-            table.slots_part(slots)
+            table.slots_part(slots, 100, 100)
 
 
 def test_looking_ahead_returns_where_to_look_again(compiled: ModuleType) -> None:

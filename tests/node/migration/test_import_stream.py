@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import pytest
 
@@ -18,7 +18,7 @@ from cluster.node.migration.libraries import commands_for
 from cluster.node.migration.slot_writes import SlotWrites
 from cluster.slots.hashing import key_slot
 from cluster.slots.migration_effects import Link
-from cluster.store.persistence.chunks import chunk_command
+from cluster.store.persistence.chunks import CHUNK_BYTES, chunk_command, read_chunk
 from cluster.store.persistence.slot_snapshot import SlotSnapshotRequest, write_slots
 from tests.store.persistence.kernel import with_kernel
 from tests.support.differential.changes import REQUESTS
@@ -209,6 +209,25 @@ def test_snapshot_has_long_strings_as_commands(target: Node, size: int, is_chunk
     snapshot: list[bytes] = []
     assert sum(write_slots(target.server.keyspace, SlotSnapshotRequest(SLOT, in_chunks=True), snapshot.append)) == 50
     assert (b"CHUNK" in b"".join(snapshot)) is is_chunk
+
+
+@pytest.mark.slow
+def test_chunks_that_the_table_encodes_are_bounded_and_have_each_key_once() -> None:
+    with with_kernel(), ServerHarness() as bench:
+        source, snapshot = Node(bench), list[bytes]()
+        texts = {b"{t}%d" % number: b"x" * (number % 300) for number in range(1000)}
+        source.client.pipeline(*(("SET", *pair) for pair in texts.items()), ("SET", "{other}", "v"))
+        assert (
+            sum(write_slots(source.server.keyspace, SlotSnapshotRequest(SLOT, in_chunks=True), snapshot.append)) == 1000
+        )
+
+        reader, found = ReplyReader(), []
+        reader.feed(b"".join(snapshot))
+        for _ in snapshot:
+            _name, key, _ttl, payload, *_options = cast("list[bytes]", reader.gets())
+            assert key in texts and len(payload) < CHUNK_BYTES + 500
+            found += read_chunk(payload, source.server.settings, has_crc=False)
+        assert sorted(found) == sorted((*pair, None) for pair in texts.items())
 
 
 def test_chunk_with_a_key_of_another_slot_ends_the_migration(target: Node) -> None:
