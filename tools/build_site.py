@@ -4,7 +4,7 @@ Zensical reads one directory, but the pages also link to files outside docs/. So
 all that it links to, directly or not, into build/site-source, under the same paths. A linked module or directory
 becomes a page there. A link without a target, or to a missing heading, fails the build.
 
-A line such as ``<!-- run: failover -->`` becomes the page of a real run: that of a story in docs/how-it-works/runs/.
+A line such as ``<!-- run: failover -->`` becomes the page of a real run: that of a script in docs/how-it-works/runs/.
 """
 
 from __future__ import annotations
@@ -105,16 +105,16 @@ def write_run(name: str, path: Path) -> None:
     """Simulate one of the RUNS, and write its page."""
     from cluster.simulation.recording.page import Opening, write_page
     from cluster.simulation.recording.recorder import Recording
-    from cluster.simulation.story import Story, read_steps, tell
+    from cluster.simulation.script import Script, read_steps, run
 
-    run, recordings = RUNS[name], list[Recording]()
-    story = Story(0, read_steps(REPOSITORY / RUNS_DIRECTORY / f"{name}.txt"), is_strict=True)
-    tell(story, on_world=lambda world: recordings.append(Recording(world)))
-    moment = next((event for event in recordings[0].events if run.moment in event.text), None)
+    shown, recordings = RUNS[name], list[Recording]()
+    script = Script(0, read_steps(REPOSITORY / RUNS_DIRECTORY / f"{name}.txt"), is_strict=True)
+    run(script, on_world=lambda world: recordings.append(Recording(world)))
+    moment = next((event for event in recordings[0].events if shown.moment in event.text), None)
     if moment is None:
-        sys.exit(f"The run {name} has no event with {run.moment!r}.")
+        sys.exit(f"The run {name} has no event with {shown.moment!r}.")
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_page(recordings[0], path, title=run.title, opening=Opening(moment, run.before_ms, run.after_ms))
+    write_page(recordings[0], path, title=shown.title, opening=Opening(moment, shown.before_ms, shown.after_ms))
 
 
 def search_worker() -> bytes:

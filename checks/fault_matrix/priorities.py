@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from checks.fault_matrix.world import BareWorld
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import Node
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 
 NODE_TIMEOUT_MS: Final = 1000
 LIMIT_MS: Final = 12 * NODE_TIMEOUT_MS

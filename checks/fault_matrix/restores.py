@@ -21,7 +21,7 @@ from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines import topologies
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, Node
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 
 Files = dict[str, bytes]
 """The content of a node's directory, by relative path."""

@@ -3,7 +3,7 @@
 One seed determines the workload, the injected faults and all scheduling, so every failure can be replayed. See
 docs/contributing/simulator.md.
 
-- Running: ``world`` holds one simulation, ``story`` runs a scenario script in it, ``convergence`` decides whether the
+- Running: ``world`` holds one simulation, ``script`` runs a scenario script in it, ``convergence`` decides whether the
   cluster has recovered, ``shrinking`` minimises a failing script, and ``__main__`` is the command line.
 - Scripts: ``steps/`` and ``operator/`` implement the steps. ``generator`` builds random scripts from ``tables/``.
   ``scripts/`` has fixed ones, which ``scenario`` and ``scenarios`` make available by name.

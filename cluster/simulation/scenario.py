@@ -5,7 +5,7 @@ from __future__ import annotations
 import attrs
 
 from cluster.simulation.generator import FAULTS_AT_ONCE, GeneratorOptions, generate
-from cluster.simulation.story import steps_in
+from cluster.simulation.script import steps_in
 
 
 @attrs.frozen
@@ -13,7 +13,7 @@ class Scenario:
     """A row of the table for ``--scenario``."""
 
     text: str
-    stories: tuple[str, ...] = ()
+    scripts: tuple[str, ...] = ()
     """Fixed scripts, which the seeds take in turn. Each begins with a comment that names the rule that it needs."""
     only: str = ""
     """Without fixed scripts: the rows from which a seed draws, as in generator.py."""
@@ -24,6 +24,6 @@ class Scenario:
 
     def steps(self, seed: int, generator_options: GeneratorOptions) -> tuple[str, ...]:
         """Return the steps of a seed. A fixed script has its own length and its own nodes."""
-        if self.stories:
-            return steps_in(f"{self.beginning}\n{self.stories[seed % len(self.stories)]}")
+        if self.scripts:
+            return steps_in(f"{self.beginning}\n{self.scripts[seed % len(self.scripts)]}")
         return steps_in(self.beginning) + generate(seed, self.only.split(), generator_options, self.faults_at_once)

@@ -6,48 +6,48 @@ import re
 
 import attrs
 
-from cluster.simulation.steps.table import StoryError
-from cluster.simulation.story import Story, tell
+from cluster.simulation.script import Script, run
+from cluster.simulation.steps.table import ScriptError
 
 
-def failure_of(story: Story) -> str | None:
-    """Run a script, and return the text of its failure, or None. Raises StoryError."""
+def failure_of(script: Script) -> str | None:
+    """Run a script, and return the text of its failure, or None. Raises ScriptError."""
     try:
-        tell(story)
-    except StoryError:
+        run(script)
+    except ScriptError:
         raise
     except Exception as failure:
         return f"{type(failure).__name__}: {failure}"
     return None
 
 
-def shrink(story: Story, failure: str, runs_max: int = 200) -> Story:
+def shrink(script: Script, failure: str, runs_max: int = 200) -> Script:
     """Return the script with as few steps as still give a failure of the same kind.
 
     This is delta debugging: leave out one part after the other, first large ones, then single steps.
     The result is not strict, because a step may name a machine whose start was left out.
     """
-    steps, size = story.steps, len(story.steps) // 2
+    steps, size = script.steps, len(script.steps) // 2
     while size and runs_max > 0:
         start = 0
         while start < len(steps) and runs_max > 0:
             rest, runs_max = steps[:start] + steps[start + size :], runs_max - 1
             keeps_operator = ("call-operator" in rest) == ("call-operator" in steps)  # Without one, more runs fail.
-            shorter = attrs.evolve(story, steps=rest, is_strict=False)
+            shorter = attrs.evolve(script, steps=rest, is_strict=False)
             if rest and keeps_operator and _kind_of(failure_of(shorter)) == _kind_of(failure):
                 steps = rest
             else:
                 start += size
         size //= 2
-    return attrs.evolve(story, steps=steps, is_strict=False)
+    return attrs.evolve(script, steps=steps, is_strict=False)
 
 
-def as_test(story: Story) -> str:
+def as_test(script: Script) -> str:
     """Return the source of a test that repeats a script."""
-    lines = "".join(f"        {step}\n" for step in story.steps)
-    call = f"tell(Story({story.seed}, steps_in(steps), {story.settings}))".replace("'", '"')
+    lines = "".join(f"        {step}\n" for step in script.steps)
+    call = f"run(Script({script.seed}, steps_in(steps), {script.settings}))".replace("'", '"')
     prefix = "r" * ("\\" in lines)
-    return f'def test_seed_{story.seed}() -> None:\n    steps = {prefix}"""\n{lines}    """\n    {call}\n'
+    return f'def test_seed_{script.seed}() -> None:\n    steps = {prefix}"""\n{lines}    """\n    {call}\n'
 
 
 def _kind_of(failure: str | None) -> list[str]:

@@ -1,6 +1,6 @@
 """The state of one simulation: its machines, network, clients, invariant checker and virtual time.
 
-``story.py`` runs scenario scripts in a world. A test can also drive it directly::
+``script.py`` runs scenario scripts in a world. A test can also drive it directly::
 
     world = World(seed=7)
     world.start_cluster(masters=3, replicas_each=1)

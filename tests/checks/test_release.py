@@ -30,7 +30,7 @@ FILES = {
     "docs/index.md": "",
     "tests/support/servers.py": "",
     "tests/a/test_own.py": "from tests.b import (\n    test_imported,\n)\n",
-    "tests/b/test_imported.py": "from cluster.simulation.story import tell\n",
+    "tests/b/test_imported.py": "from cluster.simulation.script import run\n",
     "tests/b/test_other.py": "",
     "tests/clients/package.json": "",
 }

@@ -9,7 +9,7 @@ import pytest
 from cluster.base.errors import ConfigError
 from cluster.sentinel import directives, info
 from cluster.simulation.machines.sentinel import MASTER
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from tests.sentinel.scenarios import break_link, connections, events, has_new_master, is_master, refresh, started, write
 

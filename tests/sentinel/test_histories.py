@@ -6,7 +6,7 @@ import pytest
 
 from cluster.sentinel import failover, info
 from cluster.simulation.machines.sentinel import MASTER
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from tests.sentinel.scenarios import KEY, alone, break_link, started, write
 
 OLD, NEW, NEWEST = "a" * 40, "b" * 40, "c" * 40

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from tests.support.simulated_clusters import TIMEOUT_MS, given_cluster, replica_of, write_for_a_while
 
 pytestmark = pytest.mark.slow

@@ -9,8 +9,8 @@ import pytest
 from cluster.base.errors import CommandError
 from cluster.gossip.extensions.duplicates import SILENCE_MS
 from cluster.simulation.machines.node import DIR, PORT, Node
+from cluster.simulation.script import perform
 from cluster.simulation.steps.members import move
-from cluster.simulation.story import perform
 from cluster.simulation.world import World
 from tests.support.simulated_clusters import given_cluster, replica_of, write_for_a_while
 

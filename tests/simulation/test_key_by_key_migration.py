@@ -8,7 +8,7 @@ from cluster.base.errors import CommandError
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import PORT, Node
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 
 pytestmark = pytest.mark.ci

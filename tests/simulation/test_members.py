@@ -15,8 +15,8 @@ from cluster.node.metrics.page import Page
 from cluster.node.metrics.readiness import reason_to_wait
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, NODES_CONF, PLAIN_PORT, PORT, Node
+from cluster.simulation.script import perform
 from cluster.simulation.steps.members import move
-from cluster.simulation.story import perform
 from cluster.simulation.world import World
 
 LIMIT_MS = 10_000

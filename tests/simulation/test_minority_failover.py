@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from tests.support.simulated_clusters import replica_of, serves_all
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.simulation.machines.node import DIR, PORT, Configuration, Node
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from cluster.store.recovery.safety_snapshots import State
 from tests.node.erase_guard.harness import kept_by, keys_in

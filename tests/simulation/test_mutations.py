@@ -56,7 +56,7 @@ def test_a_seed_that_meets_an_undefined_name_has_found_nothing(error: str) -> No
 
 
 def test_a_seed_that_fails_without_the_mutation_has_found_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.simulation.__main__.tell", Mock(side_effect=AssertionError))
+    monkeypatch.setattr("cluster.simulation.__main__.run", Mock(side_effect=AssertionError))
     failure = "seed 987654, scenario random: AssertionError: a write is lost"
 
     assert command.objection(MUTATIONS[0], failure) == "this run fails without the mutation too"

@@ -11,8 +11,8 @@ from cluster.gossip import outgoing
 from cluster.gossip.transport.member_keys import SUFFIX
 from cluster.simulation.clients.connection import Word
 from cluster.simulation.machines.node import NODES_CONF, PORT, Node
+from cluster.simulation.script import perform
 from cluster.simulation.steps.disks import erase
-from cluster.simulation.story import perform
 from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow

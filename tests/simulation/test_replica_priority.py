@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from checks.fault_matrix.world import BareWorld
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 
 
 @pytest.mark.ci

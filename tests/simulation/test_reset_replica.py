@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.simulation.machines.node import Node
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow

@@ -10,7 +10,7 @@ from cluster.simulation.checkers.roles import RESTORE
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 
 pytestmark = pytest.mark.ci
 

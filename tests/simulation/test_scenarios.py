@@ -7,14 +7,14 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.__main__ import parser, story_of
+from cluster.simulation.__main__ import parser, script_of
 from cluster.simulation.scenarios import DEFAULT, SCENARIOS
-from cluster.simulation.story import tell
+from cluster.simulation.script import run
 
 
-def is_variant(stories: tuple[str, ...], seed: int) -> bool:
+def is_variant(scripts: tuple[str, ...], seed: int) -> bool:
     """Return whether an earlier script of the scenario has the same comment, and so tests the same rule."""
-    *earlier, comment = (story.strip().partition("\n")[0] for story in stories[: seed + 1])
+    *earlier, comment = (script.strip().partition("\n")[0] for script in scripts[: seed + 1])
     return comment.startswith("#") and comment in earlier
 
 
@@ -23,7 +23,7 @@ SAMPLED = ("members-in-time", "partial-partition", "crashes-of-most", "crashes-w
 
 
 def marker_of(name: str, seed: int) -> pytest.MarkDecorator:
-    if is_variant(SCENARIOS[name].stories, seed):
+    if is_variant(SCENARIOS[name].scripts, seed):
         return pytest.mark.release
     return pytest.mark.slow if name in SAMPLED else pytest.mark.ci
 
@@ -31,29 +31,29 @@ def marker_of(name: str, seed: int) -> pytest.MarkDecorator:
 FIXED = [
     pytest.param(name, seed, marks=marker_of(name, seed))
     for name, scenario in SCENARIOS.items()
-    for seed in range(len(scenario.stories))
+    for seed in range(len(scenario.scripts))
 ]
-DRAWN = [name for name, scenario in SCENARIOS.items() if not scenario.stories]
+DRAWN = [name for name, scenario in SCENARIOS.items() if not scenario.scripts]
 LATER_SEEDS = [pytest.param(seed, marks=pytest.mark.release) for seed in range(1, 10)]
 
 
-def run(scenario: str, seed: int) -> int:
+def duration_ms(scenario: str, seed: int) -> int:
     """Run a seed as the command does, and return its virtual time."""
-    return tell(story_of(scenario, seed, parser().parse_args([]))).duration_ms
+    return run(script_of(scenario, seed, parser().parse_args([]))).duration_ms
 
 
 @pytest.mark.ci
 @pytest.mark.parametrize("seed", [0, *LATER_SEEDS])
 def test_the_checker_accepts_a_generated_script(seed: int) -> None:
-    assert run(DEFAULT, seed) > 1000
+    assert duration_ms(DEFAULT, seed) > 1000
 
 
 @pytest.mark.parametrize(("scenario", "seed"), FIXED)
 def test_the_checker_accepts_the_fixed_script(scenario: str, seed: int) -> None:
-    assert run(scenario, seed) > 0
+    assert duration_ms(scenario, seed) > 0
 
 
 @pytest.mark.release
 @pytest.mark.parametrize("scenario", DRAWN)
 def test_the_checker_accepts_a_script_from_a_part_of_the_tables(scenario: str) -> None:
-    assert run(scenario, 0) > 0
+    assert duration_ms(scenario, 0) > 0

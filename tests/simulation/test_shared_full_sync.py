@@ -8,7 +8,7 @@ import pytest
 
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.machines.node import PORT
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from tests.support.replay import complete_state
 

@@ -7,7 +7,7 @@ import pytest
 from cluster.extensions.bootstrap import reconciler
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Node
-from cluster.simulation.story import Story, perform, steps_in, tell
+from cluster.simulation.script import Script, perform, run, steps_in
 from cluster.simulation.system.sockets import SimulatedNetwork
 from cluster.simulation.world import World
 
@@ -75,7 +75,7 @@ def test_shrink_is_repeated_although_the_emptied_durable_master_refuses_clients(
         form 3 2; grow; heal; reshard master-of-grown
         meanwhile until-tool Plan 4000, until-step {step}, kill node0, wait 1200, start node0; shrink grown
     """
-    tell(Story(0, steps_in(steps), {"durable_writes": "yes"}))
+    run(Script(0, steps_in(steps), {"durable_writes": "yes"}))
 
 
 def swap_behind_dns(world: World, one: Node, other: Node, meanwhile: str = "wait 0") -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import DIR, Node
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 
 pytestmark = pytest.mark.slow

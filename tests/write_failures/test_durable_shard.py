@@ -13,7 +13,7 @@ from cluster.node.durable.held_output import HeldOutput
 from cluster.simulation.checkers.exits import Exits
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.machines.node import Node
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from tests.support.sessions import ServerHarness
 from tests.write_failures.injection import InjectedError, Tracer

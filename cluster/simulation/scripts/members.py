@@ -10,9 +10,9 @@ _NO_FILES: Final = "set appendonly no; set save ''"
 """Only such a shard replaces its last copy without an operator."""
 
 _BOOTSTRAP: Final = tuple(
-    story
+    script
     for members in ("3 2", "6 1", "3 0")
-    for story in (
+    for script in (
         f""" # A bootstrap survives crashes.
         list-members {members}; {_STARTS}
         meanwhile wait 0..600, crash-later node0|any-node 1..40 power|process, wait 200..800, start nodes

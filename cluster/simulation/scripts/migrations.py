@@ -15,7 +15,7 @@ _MOVE: Final = "migrate node1 slot0"
 _CRASH: Final = "kill {0}; start {0}"
 _FILL: Final = "for n = 1, 38 do redis.call('SET', KEYS[1] .. n, string.rep('x', 65536), 'EX', 7200) end"
 
-_STORIES: Final = (
+_SCRIPTS: Final = (
     f"""# The source keeps its keys until the target's replicas have them.
     {_SYNCED}; {_ORDINARY}; {_MOVE}; until-move import:receiving; hold-back target stream 800; expect-moved""",
     f"""# The source's successor knows the move, and begins another attempt.
@@ -178,7 +178,7 @@ SCENARIOS: Final[dict[str, Scenario]] = {
     "moves-takeover": Scenario("takeovers hit atomic slot migrations", only=f"{_PLAIN} whole-move impatient-operator"),
     "moves-rules": Scenario(
         "short scripts that each need one rule of atomic slot migration",
-        _STORIES,
+        _SCRIPTS,
         beginning="set cluster-allow-replica-migration no",
     ),
     "reshard-during-failover": Scenario(

@@ -112,8 +112,8 @@ _ROUTINES: Final = """
 _SHARDS: Final = "three-shards lone-third two-replicas"
 
 
-def _fixed(text: str, *stories: str) -> Scenario:
-    return Scenario(text, stories, beginning=_PATIENT)
+def _fixed(text: str, *scripts: str) -> Scenario:
+    return Scenario(text, scripts, beginning=_PATIENT)
 
 
 SCENARIOS: Final = {

@@ -204,8 +204,8 @@ _SEARCH: Final = """
 """
 
 
-def _fixed(text: str, *stories: str, machines: str = "") -> Scenario:
-    return Scenario(text, stories, beginning=_BEGINNING + machines)
+def _fixed(text: str, *scripts: str, machines: str = "") -> Scenario:
+    return Scenario(text, scripts, beginning=_BEGINNING + machines)
 
 
 SCENARIOS: Final = {

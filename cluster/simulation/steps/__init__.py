@@ -1,4 +1,4 @@
-"""The steps of scenario scripts. ``table`` lists them, and ../story.py explains the syntax.
+"""The steps of scenario scripts. ``table`` lists them, and ../script.py explains the syntax.
 
 - Script structure: ``setup``, ``flow``, ``expectations``, ``machine_names``.
 - Faults: ``processes``, ``network``, ``disks``.

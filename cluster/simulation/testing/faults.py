@@ -14,8 +14,8 @@ from typing import Final
 
 from cluster.simulation.application.call_sites import CallSite, current_sites
 from cluster.simulation.application.instance import AppInstance
+from cluster.simulation.script import begin_step, steps_in
 from cluster.simulation.steps.flow import Wait
-from cluster.simulation.story import begin_step, steps_in
 from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.tables.applications import ROWS, SENTENCES, Disturbance
 from cluster.simulation.testing import membership, recovery, steps

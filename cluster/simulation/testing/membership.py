@@ -8,8 +8,8 @@ from typing import Final
 from cluster.simulation import convergence
 from cluster.simulation.machines.node import PORT, Node, address_of
 from cluster.simulation.machines.sentinel import Sentinel
+from cluster.simulation.script import begin_step
 from cluster.simulation.steps.flow import Wait
-from cluster.simulation.story import begin_step
 from cluster.simulation.testing.servers import Servers
 from cluster.slots.placement import MINIMUM_MASTERS
 

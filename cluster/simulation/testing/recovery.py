@@ -12,9 +12,9 @@ from cluster.simulation import convergence
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.machines.sentinel import MASTER, Sentinel
 from cluster.simulation.machines.topologies import SENTINEL_OPTIONS
+from cluster.simulation.script import begin_step
 from cluster.simulation.steps import migrations
 from cluster.simulation.steps.flow import Wait
-from cluster.simulation.story import begin_step
 from cluster.simulation.testing import membership, provider
 from cluster.simulation.testing.membership import announce, is_redundant, keeps_a_seed_address, until, until_healthy
 from cluster.simulation.testing.servers import Servers

@@ -7,8 +7,8 @@ from random import Random
 from typing import Final, NamedTuple
 
 from cluster.simulation.machines.sentinel import MASTER
+from cluster.simulation.script import begin_step
 from cluster.simulation.steps.flow import Wait
-from cluster.simulation.story import begin_step
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.network import Endpoint
 from cluster.simulation.testing.servers import Servers

@@ -17,7 +17,7 @@ from cluster.node.sharing.kind import SharedKind
 from cluster.simulation.clients.connection import Connection, Reply, Word
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.machines.topologies import start_follower
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from cluster.slots.hashing import key_slot
 

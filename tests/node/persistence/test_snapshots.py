@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from cluster.node.persistence import snapshot_loader
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from tests.support.servers import OurNode
 from tests.support.sessions import ServerHarness

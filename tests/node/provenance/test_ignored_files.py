@@ -21,7 +21,7 @@ from cluster.node.provenance.ignored_files import (
     is_snapshot_superseded,
 )
 from cluster.simulation.machines.node import DIR, Node
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from cluster.store.persistence.rdb_format import RdbType
 from cluster.store.recovery import safety_snapshots, sidecars

@@ -14,8 +14,8 @@ from cluster.node.tls.login import log_in
 from cluster.simulation.checkers.sharing import USERS_FILE
 from cluster.simulation.clients.connection import Connection, Reply, Word
 from cluster.simulation.machines.node import NODES_CONF, PLAIN_PORT, PORT, Node
+from cluster.simulation.script import perform
 from cluster.simulation.steps.sharing import library
-from cluster.simulation.story import perform
 from cluster.simulation.world import World
 from cluster.store.acl.describe import describe_user
 from cluster.store.acl.passwords import SALT_BYTES, hash_password, salted

@@ -12,7 +12,7 @@ import hiredis
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.recording.page import write_page
 from cluster.simulation.recording.recorder import Recording
-from cluster.simulation.story import perform
+from cluster.simulation.script import perform
 from cluster.simulation.system.host import Host
 from cluster.simulation.system.network import Endpoint
 from cluster.simulation.world import World, close_worlds

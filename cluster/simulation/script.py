@@ -1,4 +1,4 @@
-"""Parses, validates and runs scenario scripts, which the option ``--story`` and this module's API call stories.
+"""Parses, validates and runs scenario scripts.
 
 generator.py builds a script from a seed, and ``scripts/`` has fixed ones. For example::
 
@@ -14,7 +14,7 @@ matches no machine, an ordinary step does nothing and an expectation fails.
 Among the values, ``100..500`` is a random number and ``a|b`` a random choice. ``slot2`` is the third hash slot in use.
 ``id:node1``, ``ip:node1`` and ``at:node1`` are a node's id, its IP address, and its address and port.
 
-:func:`proofread` finds most mistakes before a script runs. A strict script also stops at those that show at run time.
+:func:`validate` finds most mistakes before a script runs. A strict script also stops at those that show at run time.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from cluster.simulation.machines.node import PORT, Configuration, Node
 from cluster.simulation.steps import table
 from cluster.simulation.steps.flow import Wait
 from cluster.simulation.steps.machine_names import FIXED_NAMES, is_name, machines_named, unknown_machine_in
-from cluster.simulation.steps.table import STEPS, StoryError
+from cluster.simulation.steps.table import STEPS, ScriptError
 from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.world import World, close_worlds
 
@@ -62,7 +62,7 @@ def _background_steps(step: str) -> list[str]:
 
 
 @attrs.frozen
-class Story:
+class Script:
     """All that determines a simulation."""
 
     seed: int
@@ -70,7 +70,7 @@ class Story:
     settings: Configuration = attrs.field(factory=dict)
     """Directives for all nodes. The steps can replace them."""
     is_strict: bool = False
-    """True if a machine that has never existed, an unknown command or a refused directive is a StoryError."""
+    """True if a machine that has never existed, an unknown command or a refused directive is a ScriptError."""
 
 
 class Outcome(NamedTuple):
@@ -93,36 +93,36 @@ class Outcome(NamedTuple):
 # -- running --------------------------------------------------------------------------------------------
 
 
-def tell(
-    story: Story, on_trace: Callable[[str], None] | None = None, on_world: Callable[[World], object] | None = None
+def run(
+    script: Script, on_trace: Callable[[str], None] | None = None, on_world: Callable[[World], object] | None = None
 ) -> Outcome:
     """Run a script in a new world, and then end all faults. Raises AssertionError if an invariant is violated.
 
     ``on_world`` is called with the world before the first step.
     """
-    world = World(story.seed, 0, **story.settings)
+    world = World(script.seed, 0, **script.settings)
     if on_world is not None:
         on_world(world)
     skipped: dict[str, None] = {}
 
     def on_skip(step: str, words: list[str]) -> None:
         if name := next(filter(None, (unknown_machine_in(world, word.rpartition(":")[2]) for word in words)), None):
-            raise StoryError(f"in {step!r}: no machine has the name {name}")
+            raise ScriptError(f"in {step!r}: no machine has the name {name}")
         skipped[step] = None
 
     def on_strict_trace(line: str) -> None:
         if on_trace is not None:
             on_trace(line)
         if found := _BAD_COMMAND.search(line):
-            raise StoryError(f"{line.split()[1]} does not understand a command: {found[1].strip()}")
+            raise ScriptError(f"{line.split()[1]} does not understand a command: {found[1].strip()}")
 
-    world.on_trace, world.scheduler.events_max = on_strict_trace if story.is_strict else on_trace, EVENTS_MAX
+    world.on_trace, world.scheduler.events_max = on_strict_trace if script.is_strict else on_trace, EVENTS_MAX
     try:
-        for step in story.steps if story.steps[-1:] == ("heal",) else (*story.steps, "heal"):
-            perform(world, step, on_skip if story.is_strict else None)
+        for step in script.steps if script.steps[-1:] == ("heal",) else (*script.steps, "heal"):
+            perform(world, step, on_skip if script.is_strict else None)
     except Exception as failure:
-        if story.is_strict and (cause := _mistake_behind(failure, world)):
-            raise StoryError(cause) from failure
+        if script.is_strict and (cause := _mistake_behind(failure, world)):
+            raise ScriptError(cause) from failure
         raise
     finally:
         close_worlds()
@@ -130,9 +130,9 @@ def tell(
     return Outcome(world.now_ms - EPOCH_MS, replies.writes, dict(sorted((+replies.lost).items())), tuple(skipped))
 
 
-def unread_settings(story: Story, world: World) -> list[str]:
+def unread_settings(script: Script, world: World) -> list[str]:
     """Return a warning for each ``set`` of a finished script that some server has not read, for lack of a restart."""
-    steps = [part for step in story.steps for part in _background_steps(step) or [step] if part.startswith("set ")]
+    steps = [part for step in script.steps for part in _background_steps(step) or [step] if part.startswith("set ")]
     warnings = []
     for step in dict.fromkeys(steps):
         words = set(step.replace("-", "_").split())
@@ -211,27 +211,27 @@ def _value_of(world: World, word: str) -> int | str | None:
     return word
 
 
-# -- proofreading ---------------------------------------------------------------------------------------
+# -- validation -----------------------------------------------------------------------------------------
 
 
 def read_steps(path: Path) -> tuple[str, ...]:
-    """Return the steps in a file of UTF-8, or of UTF-16 as PowerShell writes it. Raises StoryError."""
+    """Return the steps in a file of UTF-8, or of UTF-16 as PowerShell writes it. Raises ScriptError."""
     try:
         content = path.read_bytes()
         is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
         text = content.decode("utf-16" if is_wide else "utf-8-sig")
     except OSError as error:
-        raise StoryError(error.strerror) from None
+        raise ScriptError(error.strerror) from None
     except UnicodeError:
         text = "\0"
     if "\0" in text:
-        raise StoryError("the file is not UTF-8 text")
-    proofread(steps_in(text))
+        raise ScriptError("the file is not UTF-8 text")
+    validate(steps_in(text))
     return steps_in(text)
 
 
-def proofread(steps: Sequence[str]) -> None:
-    """Validate a script without running it. Raises StoryError for the first mistake."""
+def validate(steps: Sequence[str]) -> None:
+    """Validate a script without running it. Raises ScriptError for the first mistake."""
     earlier: set[str] = set()
     given: set[str] = set()
     for step in steps:
@@ -240,15 +240,15 @@ def proofread(steps: Sequence[str]) -> None:
                 names, words = _words_of(part)
                 for name in names:
                     if part != step and name in ("heal", "check", "end-faults"):
-                        raise StoryError(f"{name} waits for the background, so it cannot run there")
+                        raise ScriptError(f"{name} waits for the background, so it cannot run there")
                     _check_prerequisites(name, earlier, is_in_background=part != step)
                     _check_words(name, words, given)
                     given.update([words[-1].removeprefix("=")] if name == "name" else table.GIVEN_NAMES.get(name, ()))
-            except StoryError as mistake:
-                raise StoryError(f"in {part!r}: {mistake}") from None
+            except ScriptError as mistake:
+                raise ScriptError(f"in {part!r}: {mistake}") from None
             earlier.update(names)
     if earlier.isdisjoint(table.BEGINNINGS):
-        raise StoryError("no step starts a machine. Begin with one such as 'cluster 2 2 2' or 'servers 2'")
+        raise ScriptError("no step starts a machine. Begin with one such as 'cluster 2 2 2' or 'servers 2'")
 
 
 def _words_of(step: str) -> tuple[list[str], list[str]]:
@@ -256,9 +256,9 @@ def _words_of(step: str) -> tuple[list[str], list[str]]:
     try:
         first, *words = shlex.split(step) or [""]
     except ValueError as error:
-        raise StoryError(f"{str(error).lower()}. A semicolon ends a step, also between quotes") from None
+        raise ScriptError(f"{str(error).lower()}. A semicolon ends a step, also between quotes") from None
     if first == "meanwhile":
-        raise StoryError("meanwhile needs steps, and none of them can be meanwhile")
+        raise ScriptError("meanwhile needs steps, and none of them can be meanwhile")
     if names := [name for name in first.split("|") if name not in STEPS]:
         raise table.unknown("step", names[0], [*STEPS, "meanwhile"])
     return first.split("|"), words
@@ -268,9 +268,9 @@ def _check_prerequisites(name: str, earlier: set[str], *, is_in_background: bool
     """Check that the earlier steps have made the machines that a step needs. One in the background may come later."""
     has_machines = not earlier.isdisjoint(table.BEGINNINGS)
     if not (has_machines or is_in_background or name in table.BEGINNINGS or name in table.BEFORE_MACHINES):
-        raise StoryError("no machine exists yet. Begin with a step such as 'cluster 2 2 2' or 'servers 2'")
+        raise ScriptError("no machine exists yet. Begin with a step such as 'cluster 2 2 2' or 'servers 2'")
     if name in table.NEED_CLUSTER and earlier.intersection(table.BEGINNINGS) == {"servers"}:
-        raise StoryError(f"{name} needs a cluster, and the step servers starts none")
+        raise ScriptError(f"{name} needs a cluster, and the step servers starts none")
 
 
 def _check_words(name: str, words: list[str], given: set[str]) -> None:
@@ -279,7 +279,7 @@ def _check_words(name: str, words: list[str], given: set[str]) -> None:
     def require_name(word: str) -> None:
         if not is_name(word, given):
             if "," in word:
-                raise StoryError(f"{word!r} has a comma. Separate machines with spaces, and steps with semicolons")
+                raise ScriptError(f"{word!r} has a comma. Separate machines with spaces, and steps with semicolons")
             kinds = ("node", "sentinel", "master", "replica", "shard")
             numbered = [kind + number for number in re.findall(r"\d+", word)[:1] for kind in kinds]
             raise table.unknown("machine", word.rpartition("-of-")[2], [*numbered, *FIXED_NAMES, *sorted(given)])
@@ -292,9 +292,9 @@ def _check_words(name: str, words: list[str], given: set[str]) -> None:
             require_name(choice)
         count += 1
     if count < (least or 0):
-        raise StoryError(f"{name} needs {'a machine' if least == 1 else f'{least} names of machines'}")
+        raise ScriptError(f"{name} needs {'a machine' if least == 1 else f'{least} names of machines'}")
     if count and least is None:
-        raise StoryError(f"{name} takes no machine")
+        raise ScriptError(f"{name} takes no machine")
     table.check_values(name, words[count:])
     if name == "send" and words[count].upper() not in _NAME_NODES:
         return  # A key can begin with ``id:`` too.
