@@ -27,6 +27,12 @@ Words = tuple[str | int, ...]
 
 
 @pytest.fixture(autouse=True)
+def _own_directory(tmp_path, monkeypatch) -> None:
+    """A master saves the list of its replicas in its working directory."""
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture(autouse=True)
 def answer(bench: ServerHarness, monkeypatch: pytest.MonkeyPatch) -> list[bytes | None]:
     """The reply of all replicas to INFO modules, which arrives at once. None: they cannot be reached."""
     types = bench.server.replication.types
