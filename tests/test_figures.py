@@ -49,7 +49,7 @@ def test_the_results_show_the_saved_figures() -> None:
 
 
 def test_only_the_parts_that_a_release_reruns_have_saved_figures() -> None:
-    assert {path.stem for path in RESULTS.glob("*.json")} <= set(PUBLISHED) <= measurements(quick=False).keys()
+    assert {path.stem for path in RESULTS.glob("*.json")} == set(PUBLISHED) <= measurements(quick=False).keys()
 
 
 def test_results_name_the_version_of_each_part_unless_all_have_the_same(monkeypatch: pytest.MonkeyPatch) -> None:

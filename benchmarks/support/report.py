@@ -161,8 +161,8 @@ The ratio is the median over many such rounds, the peer's figure is its own medi
 the two. The ratio repeats much better than the times do. A median leaves out rare work such as an fsync, so the JSON
 files also give the ratio of the sums. The other parts alternate between longer samples, and their ratios vary more.
 
-Hashslot is compiled as for the wheels, with `-O2` and profile-guided optimisation, unless a table names
-[another build](../docs/reference/builds.md).
+Hashslot runs its compiled build, unless a table names [another](../docs/reference/builds.md). `make bench` compiles it
+as for the wheels, with `-O2` and profile-guided optimisation.
 
 In the everyday and per-command cases, all servers receive the same requests and only the server's CPU time counts.
 Each case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1. The per-command samples are short, so
