@@ -18,7 +18,8 @@ _SHARES_OPTIONS_WITH = {
     "run": "up",
 }
 _EXPLAINED_BY_HAND = {
-    "shrink", "hand-over", "watch", "history", "lost-writes", "backup", "restore", "import", "shutdown", "kill",
+    "shrink", "hand-over", "watch", "history", "monitor", "lost-writes", "backup", "restore", "import", "shutdown",
+    "kill",
 }  # fmt: skip
 """Commands whose longer help text would only repeat what the manual says."""
 _NEED_AN_EXAMPLE = {"create", "hand-over", "reshard", "call", "copy-config", "rolling-restart", "run"}
