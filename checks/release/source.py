@@ -10,9 +10,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from checks.release.steps import SIMULATOR, Step
+from checks.release.steps import SCRIPTS, SIMULATOR, Step
 
-_READ_BY_NO_STEP: Final = ("checks/release/", "checks/CHECKS.md", ".github/")
+_READ_BY_NO_STEP: Final = re.compile(r"checks/release/\w+\.py|checks/CHECKS\.md|\.github/.*")
+_READ_BY_EVERY_STEP: Final = (f"{SCRIPTS}/", "checks/checks.mk")
+"""The exceptions from `_READ_BY_SOME_STEPS`. Steps reach these files through make and through other scripts."""
 _READ_BY_SOME_STEPS: Final = (
     *("docs/", "benchmarks/", "checks/", SIMULATOR),
     *("tests/README.md", "tests/clients/", "tests/simulation/mutations/"),
@@ -34,13 +36,13 @@ class Source:
         self._uses: dict[str, set[str]] = {}
         """For each file, the path prefixes of the files that it imports or runs."""
         for name in sorted(set(listed)):
-            if (path := root / name).is_file() and not name.startswith(_READ_BY_NO_STEP):
+            if (path := root / name).is_file() and not _READ_BY_NO_STEP.fullmatch(name):
                 content = path.read_bytes()
                 self._digests[name] = hashlib.sha256(content).digest() + bytes([os.access(path, os.X_OK)])
                 if name.endswith(".py"):
                     text = content.decode(errors="replace")
                     self._uses[name] = {*_modules_in(text), *_NAMED_TEST.findall(text), *_packages_of(name)}
-                elif name.startswith(".ci/"):
+                elif name.startswith(SCRIPTS):
                     self._uses[name] = set(_PATH_IN_SCRIPT.findall(content.decode(errors="replace")))
         self.commit = _git(root, "describe", "--always", "--dirty", "--exclude=*").strip()
 
@@ -64,6 +66,8 @@ class Source:
 
 
 def _affects_every_step(name: str) -> bool:
+    if name.startswith(_READ_BY_EVERY_STEP):
+        return True
     return not (name.startswith(_READ_BY_SOME_STEPS) or _TOP_LEVEL_PAGE.fullmatch(name) or _TEST_FILE.fullmatch(name))
 
 

@@ -15,13 +15,14 @@ BUDGET_S: Final = 20 * 60
 class Step(NamedTuple):
     name: str
     command: str
-    """A shell command, which runs in the checkout. It exits with 77 if it cannot run here, as `.ci/reach` does."""
+    """A shell command, which runs in the checkout. It exits with 77 if it cannot run here, as scripts/reach does."""
     reads: tuple[str, ...] = ()
     """Path prefixes of the tests, checks and pages that it uses. source.py adds their imports, and the server."""
     has_timeouts: bool = True
     """A step without timeouts runs at low priority beside the others, on the CPU time that they leave."""
 
 
+SCRIPTS: Final = "checks/release/scripts"
 SIMULATOR: Final = "cluster/simulation/"
 _MANUAL: Final = ("docs/", "README.md")
 _ALL_TESTS: Final = ("tests/", "benchmarks/", "checks/", *_MANUAL)
@@ -39,12 +40,13 @@ _TESTS_OF_C: Final = (
 )
 _PYTHON: Final = ".venv/bin/python"
 _WITH_WHEEL: Final = "make build/wheel/.done && "
+_WITH_PYPI: Final = f"{SCRIPTS}/reach pypi && "
 _PYTEST: Final = f"{_PYTHON} -m pytest -n ${{JOBS:-auto}} --dist loadfile --no-loadscope-reorder"
 _ON_WHEEL: Final = f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST} --tier release"
 """The nodes run the wheel that will be published. The step `python-build` tests those of the Python build."""
 _TEST_GROUPS: Final = {
-    "simulation": f".ci/install-browser && {_PYTEST} --tier release",
-    **dict.fromkeys(("hashslot", "admin", "node"), f".ci/install-browser && {_ON_WHEEL}"),
+    "simulation": f"{SCRIPTS}/install-browser && {_PYTEST} --tier release",
+    **dict.fromkeys(("hashslot", "admin", "node"), f"{SCRIPTS}/install-browser && {_ON_WHEEL}"),
     "write_failures": f"{_ON_WHEEL} --dist load",  # One file takes nearly all the time.
     **dict.fromkeys(("interop", "chaos"), f"{_ON_WHEEL} --tier test"),  # These have the stories of `make test`.
 }
@@ -70,7 +72,8 @@ def _check(name: str, arguments: str) -> Step:
 
 
 def _cross_wheel(name: str, target: str, tag: str) -> Step:
-    command = f"TARGETS={target} .ci/make-wheels {_PYTHON} && .ci/test-wheels dist/hashslot-{__version__}-*{tag}.whl"
+    wheel = f"dist/hashslot-{__version__}-*{tag}.whl"
+    command = f"TARGETS={target} {SCRIPTS}/make-wheels {_PYTHON} && {SCRIPTS}/test-wheels {wheel}"
     return Step(name, command, ("README.md",), has_timeouts=False)
 
 
@@ -89,11 +92,12 @@ def _redis_suites(name: str, files: str) -> Step:
 def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
     """Return the steps in the order in which they start. ``minutes`` is the length of each random search."""
     wheels = f"dist/hashslot-{__version__}-*manylinux*_x86_64.whl dist/hashslot_kit-{__version__}-*.whl"
-    more_wheels = f".ci/make-wheels {more_pythons} && MORE_PYTHONS='{more_pythons}' " if more_pythons else ""
-    check_distributions = f".ci/test-wheels {wheels} && .ci/make-sdists {wheels}"
+    more_wheels = f"{SCRIPTS}/make-wheels {more_pythons} && MORE_PYTHONS='{more_pythons}' " if more_pythons else ""
+    check_distributions = f"{SCRIPTS}/test-wheels {wheels} && {SCRIPTS}/make-sdists {wheels}"
     without_groups = " ".join(f"--ignore=tests/{group}" for group in _TEST_GROUPS)
     other_tests = f"(command -v node || .ci/install-packages nodejs) && {_ON_WHEEL} {without_groups}"
     fuzz = f"PYTHONPATH=build/wheel:. {_PYTHON} -P -m tests.fuzz --minutes {minutes:g}"
+    types_for_macos = f"{_PYTHON} -m mypy --platform darwin --cache-dir .mypy_cache/darwin cluster hashslot tools"
     # Only with the C extension does the CLI send chunks.
     cli_faults = f"HASHSLOT_PACKAGE=build/wheel PYTHONPATH=build/wheel:. {_PYTHON} -P -m checks.tool_faults"
     return [
@@ -118,15 +122,15 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
             ("checks/containers/", "README.md", "docs/how-to/run-in-containers.md"),
         ),
         *(_tests(group, command) for group, command in _TEST_GROUPS.items()),
-        Step("tests-other", f"make docs && .ci/install-browser && {other_tests}", _ALL_TESTS),
-        Step("python-build", "make test-python-build", _ALL_TESTS),
-        Step("lowest", ".ci/reach pypi && make test-lowest", (".ci/test-lowest", SIMULATOR)),
-        Step("pythons", ".ci/reach pypi && make test-pythons", (".ci/test-pythons",)),
-        Step("newest", ".ci/reach pypi && .ci/test-newest", _ALL_TESTS),
-        Step("platforms", "make test-platforms", (".ci/test-platforms",)),
+        Step("tests-other", f"make docs && {SCRIPTS}/install-browser && {other_tests}", _ALL_TESTS),
+        Step("python-build", f"{_PYTEST} --tier test-all --only-servers --hypothesis-profile=default", _ALL_TESTS),
+        Step("lowest", f"{_WITH_PYPI}{SCRIPTS}/test-lowest", (f"{SCRIPTS}/test-lowest", SIMULATOR)),
+        Step("pythons", f"{_WITH_PYPI}{SCRIPTS}/test-pythons", (f"{SCRIPTS}/test-pythons",)),
+        Step("newest", f"{_WITH_PYPI}{SCRIPTS}/test-newest", _ALL_TESTS),
+        Step("platforms", f"{types_for_macos} && {SCRIPTS}/test-platforms", (f"{SCRIPTS}/test-platforms",)),
         Step("sanitizer", "make test-sanitizer", (*_TESTS_OF_C, "tests/store/keyspace/", "tests/store/scripting/")),
-        Step("clients", ".ci/reach pypi && make test-clients ONLY=pypi", ("tests/clients/", SIMULATOR, *_MANUAL)),
-        Step("clients-npm", ".ci/reach npm && make test-clients ONLY=npm", ("tests/clients/", *_MANUAL)),
+        Step("clients", f"{_WITH_PYPI}make test-clients ONLY=pypi", ("tests/clients/", SIMULATOR, *_MANUAL)),
+        Step("clients-npm", f"{SCRIPTS}/reach npm && make test-clients ONLY=npm", ("tests/clients/", *_MANUAL)),
         Step("fuzz", f"{_WITH_WHEEL}{fuzz}", ("tests/fuzz/",)),
         _redis_suites("unit", "type unit"),
         _redis_suites("integration", "integration"),

@@ -1,5 +1,7 @@
 """The runner of `make release`, with shell commands as steps in a small repository."""
 
+import os
+import re
 import shutil
 import subprocess
 import threading
@@ -10,14 +12,14 @@ import pytest
 from checks.release import results
 from checks.release.results import NOT_RUN, PASSED, Result
 from checks.release.runner import Runner
-from checks.release.steps import BUDGET_S, Step, all_steps
+from checks.release.steps import BUDGET_S, SCRIPTS, Step, all_steps
 from tests.support.pages import REPOSITORY
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.ci  # No step of a release is repeated for a change of the runner.
 
 FILES = {
-    ".ci/script": "pytest tests/c/test_{one,two}.py\n",
+    "checks/release/scripts/script": "pytest tests/c/test_{one,two}.py\n",
     "tests/c/test_one.py": 'DETECTOR = "tests/b/test_named.py::test_it"\n',
     ".gitignore": "build/\n",
     "CHANGELOG.md": "",
@@ -72,6 +74,10 @@ def test_a_second_run_repeats_only_the_failed_step(root):
         ("cluster/server.py", ["chaos", "tests"]),
         ("cluster/uncommitted.py", ["chaos", "tests"]),
         ("tests/support/servers.py", ["chaos", "tests"]),
+        ("checks/checks.mk", ["chaos", "tests"]),
+        ("checks/release/scripts/script", ["chaos", "tests"]),
+        ("checks/release/runner.py", []),
+        ("tests/c/test_one.py", ["tests"]),
         ("tests/b/test_imported.py", ["tests"]),
         ("cluster/simulation/world.py", ["tests"]),
         ("checks/shared/writer.py", ["chaos"]),
@@ -88,7 +94,7 @@ def test_a_second_run_repeats_only_the_failed_step(root):
     ],
 )
 def test_a_change_repeats_the_steps_that_it_can_affect(root, changed, repeated):
-    steps = step("chaos", reads=("checks/chaos",)), step("tests", reads=("tests/a/", "docs/", ".ci/script"))
+    steps = step("chaos", reads=("checks/chaos",)), step("tests", reads=("tests/a/", "docs/", f"{SCRIPTS}/script"))
     run(root, *steps)
     (root / changed).write_text(FILES.get(changed, "") + "# changed\n")
     assert run(root, *steps) == (repeated, [PASSED, PASSED])
@@ -127,7 +133,7 @@ def test_a_step_that_hangs_fails(root):
 def test_a_step_without_its_registry_is_reported_as_not_run_and_tried_again(root, monkeypatch, tmp_path_factory):
     programs = tmp_path_factory.mktemp("programs")
     monkeypatch.setenv("PATH", str(programs), prepend=":")
-    clients = step("a", f"{REPOSITORY}/.ci/reach npm && touch build/tested")
+    clients = step("a", f"{REPOSITORY}/{SCRIPTS}/reach npm && touch build/tested")
 
     (programs / "npm").symlink_to(shutil.which("false"))
     assert run(root, clients) == (["a"], [NOT_RUN])
@@ -167,6 +173,13 @@ def test_the_table_marks_a_step_that_is_over_budget_or_has_no_result():
     lines = results.table({"a": Result(PASSED, BUDGET_S + 6, "abc"), "b": None}).splitlines()
     assert "| a | passed | 20.1, over budget | abc |" in lines
     assert "| b | not run on this source | | |" in lines
+
+
+def test_each_script_that_a_step_names_is_executable():
+    commands = " ".join(step.command for step in all_steps(5, 0, "python3.12"))
+    scripts = set(re.findall(r"(?:\.ci|checks)/[\w/-]+", commands))
+    assert f"{SCRIPTS}/make-wheels" in scripts
+    assert [name for name in scripts if not os.access(REPOSITORY / name, os.X_OK)] == []
 
 
 def test_each_file_of_the_cluster_suite_is_in_one_step():

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.servers import REPOSITORY
+from tests.support.tutorials import copy_makefiles
 
 pytestmark = [pytest.mark.ci, pytest.mark.skipif(shutil.which("make") is None, reason="needs make")]
 
@@ -23,7 +23,8 @@ def test_a_dry_run_starts_nothing(tmp_path: Path, target: str) -> None:
     program.chmod(0o755)
     (tmp_path / "cluster").mkdir()
     (tmp_path / "pyproject.toml").touch()
-    command = ["make", "-n", "-f", str(REPOSITORY / "Makefile"), target, f"MAKE={program}", f"BIN={tmp_path}"]
+    copy_makefiles(tmp_path)
+    command = ["make", "-n", target, f"MAKE={program}", f"BIN={tmp_path}"]
     subprocess.run(command, cwd=tmp_path, capture_output=True, check=True)
     assert not (tmp_path / "started").exists()
 
@@ -34,10 +35,10 @@ def checkout(directory: Path, venv: str = ".venv") -> Path:
         (directory / name).parent.mkdir(exist_ok=True)
         (directory / name).touch()
         os.utime(directory / name, (2, 2))
-    shutil.copy(REPOSITORY / "Makefile", directory)
+    copy_makefiles(directory)
     python = 'echo "$PYTHON|$PYTHONPATH|$*" >> calls; [ "$1" != "$FAILING" ]'
     for name, line in (("tools/setup/can-compile", '[ "$HASHSLOT_COMPILE" != 0 ]'), (f"{venv}/bin/python", python)):
-        (directory / name).parent.mkdir(parents=True)
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_text(f"#!/bin/sh\n{line}\n")
         (directory / name).chmod(0o755)
     return directory / venv / "bin" / "python"
@@ -82,13 +83,14 @@ def test_an_example_runs_the_python_build_if_the_mixed_one_fails(tmp_path: Path)
     assert (path, words) == ("", "examples/six-node/six_node.py start")
 
 
-def test_a_changed_lua_file_makes_a_build_outdated(tmp_path: Path) -> None:
+@pytest.mark.parametrize("changed", ["cluster/sandbox.lua", "tools/setup/compiled_modules.py"])
+def test_a_changed_source_makes_a_build_outdated(tmp_path: Path, changed: str) -> None:
     checkout(tmp_path)
     done = tmp_path / "build" / "compiled" / ".done"
     done.parent.mkdir(parents=True)
     done.touch()
     os.utime(done, (3, 3))
-    (tmp_path / "cluster" / "sandbox.lua").touch()
+    (tmp_path / changed).touch()
     assert calls_of(tmp_path, "six-node")[-1][1].endswith("build/mixed")
 
 

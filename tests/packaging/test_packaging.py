@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 import cluster
+from checks.release.steps import SCRIPTS
 from tests.support.servers import REPOSITORY
 from tests.support.wheels import TIMEOUT_S, build_wheel, copy_sources, install, run
 
@@ -207,7 +208,7 @@ def test_a_wheel_gets_no_library_that_counts_branches(tmp_path: Path) -> None:
 
 
 def test_a_node_accepts_the_requests_of_the_trainer() -> None:
-    done = run(sys.executable, str(REPOSITORY / ".ci" / "train-build"), str(REPOSITORY))
+    done = run(sys.executable, str(REPOSITORY / "tools/setup/train-build"), str(REPOSITORY))
     assert done.returncode == 0, done.stdout + done.stderr
 
 
@@ -260,7 +261,8 @@ exec timeout 60 cat "$TICKS" >/dev/null 2>&1
 def test_the_report_of_progress_accepts_every_state_of_a_build(tmp_path: Path) -> None:
     """mypyc writes its C files some time before the compiler has a directory for its objects."""
     copy_sources(tmp_path)
-    shutil.copytree(REPOSITORY / ".ci", tmp_path / ".ci")
+    for name in (".ci", SCRIPTS):
+        shutil.copytree(REPOSITORY / name, tmp_path / name)
     for name in ("setup.py", "MANIFEST.in"):
         shutil.copy(REPOSITORY / name, tmp_path)
     programs = tmp_path / "bin"
@@ -271,7 +273,7 @@ def test_the_report_of_progress_accepts_every_state_of_a_build(tmp_path: Path) -
     for name in ("ticks", "ticks.ended"):
         os.mkfifo(tmp_path / name)
     done = run(
-        *(str(tmp_path / ".ci" / "make-wheels"), str(programs / "python")),
+        *(str(tmp_path / SCRIPTS / "make-wheels"), str(programs / "python")),
         PATH=f"{programs}:{os.environ['PATH']}",
         TICKS=str(tmp_path / "ticks"),
         HASHSLOT_OPTIMIZE="0",  # It must not reach pip.

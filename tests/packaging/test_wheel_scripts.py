@@ -1,4 +1,4 @@
-"""Tests of .ci/make-wheels, test-wheels and make-sdists: a release loses no wheel, and leaves none untried.
+"""Tests of the scripts make-wheels, test-wheels and make-sdists: a release loses no wheel, and leaves none untried.
 
 Scripts stand in for Python, the compilers and apt. They record their calls in the file `calls`.
 """
@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from checks.release.steps import SCRIPTS
 from tests.support.servers import REPOSITORY
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the wheels are for Linux")
@@ -52,8 +53,8 @@ KIT_WHEEL = "hashslot_kit-1-py3-none-any.whl"
 @pytest.fixture
 def checkout(tmp_path: Path) -> Path:
     """Return a checkout on a machine that has a compiler for musl, and none for ARM."""
-    shutil.copytree(REPOSITORY / ".ci", tmp_path / ".ci")
-    shutil.copytree(REPOSITORY / "tools/setup", tmp_path / "tools/setup")
+    for name in (".ci", SCRIPTS, "tools/setup"):
+        shutil.copytree(REPOSITORY / name, tmp_path / name)
     for name in ("cluster", "hashslot", "kit", "dist", "bin", ".venv/bin"):
         (tmp_path / name).mkdir(parents=True)
     for name in ("setup.py", "pyproject.toml", "MANIFEST.in", "README.md", "LICENSE", "calls"):
@@ -67,7 +68,7 @@ def checkout(tmp_path: Path) -> Path:
         "bin/aarch64-linux-musl-gcc": 'cat >/dev/null; exit "${ARM_MUSL_STATUS:-1}"',
         ".venv/bin/python": TRYING_PYTHON,
         ".ci/show-progress": "",
-        ".ci/list-pythons": "echo first",
+        f"{SCRIPTS}/list-pythons": "echo first",
         ".ci/install-packages": 'echo "install $1" >>calls; exit "${APT_STATUS:-0}"',
     }
     for name, text in scripts.items():
@@ -77,9 +78,9 @@ def checkout(tmp_path: Path) -> Path:
 
 
 def run(checkout: Path, script: str, *words: str, **variables: str) -> tuple[int, list[str], str]:
-    """Run a script of .ci. Return its exit status, the recorded calls, and its output."""
+    """Run a script of the release. Return its exit status, the recorded calls, and its output."""
     environment = {"PATH": f"{checkout / 'bin'}:{os.environ['PATH']}", **variables}
-    command = [str(checkout / ".ci" / script), *words]
+    command = [str(checkout / SCRIPTS / script), *words]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False, timeout=120)
     return done.returncode, (checkout / "calls").read_text().splitlines(), done.stdout + done.stderr
 

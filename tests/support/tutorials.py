@@ -161,6 +161,13 @@ class NodeTerminal(Terminal):
         self._lease.release()
 
 
+def copy_makefiles(directory: Path) -> None:
+    """Copy the Makefile and the files that it includes."""
+    for name in ("Makefile", *re.findall(r"^include (.*)", (REPOSITORY / "Makefile").read_text(), re.MULTILINE)):
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(REPOSITORY / name, directory / name)
+
+
 class ExampleTerminal(Terminal):
     """A shell in a clone that has the Makefile, a finished installation, and one example on reserved ports."""
 
@@ -177,8 +184,8 @@ class ExampleTerminal(Terminal):
         for path in (REPOSITORY / "examples" / example).iterdir():
             if path.is_file() and path.suffix != ".pid":
                 (self.example / path.name).write_text(self.adapt(path.read_text()))
-        for name in ("Makefile", "pyproject.toml"):
-            shutil.copy(REPOSITORY / name, directory / name)
+        copy_makefiles(directory)
+        shutil.copy(REPOSITORY / "pyproject.toml", directory)
         starter = (REPOSITORY / "examples" / "starter.py").read_text()
         starter = starter.replace("STEP = 300", f"STEP = {self.step}").replace("CHOICES = 9", "CHOICES = 2")
         (directory / "examples" / "starter.py").write_text(starter)
