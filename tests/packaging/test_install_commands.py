@@ -9,7 +9,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 DIRECTORIES = (".ci", "benchmarks", "checks", "cluster", "docs", "examples", "hashslot", "tests", "tools")
-SUFFIXES = ("", ".py", ".md", ".sh", ".conf")
+SUFFIXES = ("", ".py", ".md", ".sh", ".conf", ".mk")
 
 _NAME = r"(?<![\w/.-])hashslot(?![\w/-]|\.\w)"
 _BY_NAME = re.compile(rf"\b(?:pip[3x]?|uv|poetry)\b.* (?:install|add|wheel) [^`#\n]*{_NAME}|{_NAME}\[")

@@ -133,6 +133,21 @@ def test_the_python_build_is_installed_where_nothing_can_be_compiled(
     assert not [name for name in names if name.endswith(".so")]
 
 
+def test_the_sdist_has_all_files_that_setup_py_needs(tmp_path: Path) -> None:
+    copy_sources(tmp_path)
+    for name in ("setup.py", "MANIFEST.in"):
+        shutil.copy(REPOSITORY / name, tmp_path)
+    pip = sys.executable, "-m", "pip"
+    steps = (
+        (*pip, "install", "--target", "backend", "setuptools"),
+        (sys.executable, "-c", "from setuptools.build_meta import build_sdist; build_sdist('dist')"),
+        (*pip, "wheel", "--no-deps", "--no-cache-dir", f"dist/hashslot-{cluster.__version__}.tar.gz"),
+    )
+    for command in steps:
+        done = run(*command, cwd=tmp_path, HASHSLOT_COMPILE="0", PYTHONPATH="backend")
+        assert done.returncode == 0, done.stdout + done.stderr
+
+
 CHOOSY_COMPILER = """#!/bin/sh
 case " $* " in *" -fno-tree-pta "* | *.gch*) exit 1 ;; esac
 echo "$*" >>"$CALLS"
@@ -168,10 +183,11 @@ def test_pip_optimises_cheaply_with_the_options_that_the_compiler_knows(tmp_path
 def test_the_compiler_accepts_our_flags_after_those_of_red_hat(tmp_path: Path) -> None:
     """The machine's compiler builds a project with our setup.py, and one short module for each library."""
     project = tmp_path / "with space"
-    modules = ("clock", "commands/a", "keyspace/a", "resp/a", "replication/feed")
+    modules = ("base/clock", "commands/a", "store/keyspace/a", "base/resp/a", "store/replication/feed", "gossip/state")
     files = {
         "pyproject.toml": '[project]\nname = "small"\nversion = "1"\n[tool.setuptools]\npackages = ["cluster"]\n',
         "setup.py": (REPOSITORY / "setup.py").read_text(),
+        **{f"tools/setup/{path.name}": path.read_text() for path in REPOSITORY.glob("tools/setup/*.py")},
         "cluster/__init__.py": "",
         "cluster/base/native/module.c": "int one(void) { return 1; }\n",
         **{f"cluster/{name}.py": "def twice(number: int) -> int:\n    return 2 * number\n" for name in modules},
