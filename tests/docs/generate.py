@@ -1,17 +1,35 @@
-"""Write the generated parts of docs/reference/ anew. ``make reference`` runs this module.
+"""Write the transcripts of tests/specification/ and the generated parts of docs/. ``make reference`` runs this module.
 
-Each module below has the path of a page in ``DOCUMENT``, and a function ``updated`` for its text. Its test fails
+Each module of `PAGES` has the path of a page in ``DOCUMENT``, and a function ``updated`` for its text. Its test fails
 while the page is stale.
 """
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from tests.docs import test_cli_page, test_commands_page, test_compat_mode_page, test_directives_page, test_python_page
+from tests.specification import test_transcripts
 from tests.support.pages import REPOSITORY
 
+PAGES = (
+    test_cli_page,
+    test_commands_page,
+    test_compat_mode_page,
+    test_directives_page,
+    test_python_page,
+    test_transcripts,
+)
+
+
+def write(path: Path, text: str) -> None:
+    if not path.exists() or path.read_text() != text:
+        path.write_text(text)
+        print(f"updated {path.relative_to(REPOSITORY)}")
+
+
 if __name__ == "__main__":
-    for module in (test_cli_page, test_commands_page, test_compat_mode_page, test_directives_page, test_python_page):
-        old = module.DOCUMENT.read_text()
-        if (new := module.updated(old)) != old:
-            module.DOCUMENT.write_text(new)
-            print(f"updated {module.DOCUMENT.relative_to(REPOSITORY)}")
+    for scenario in test_transcripts.SCENARIOS:
+        write(test_transcripts.path_of(scenario), test_transcripts.render(scenario))
+    for module in PAGES:
+        write(module.DOCUMENT, module.updated(module.DOCUMENT.read_text()))

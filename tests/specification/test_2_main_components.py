@@ -1,4 +1,8 @@
-"""The Redis Cluster specification, "Overview of Redis Cluster main components"."""
+"""The Redis Cluster specification, "Overview of Redis Cluster main components".
+
+``Network("A B C (D) A1")`` is a formed cluster: the masters A, B and C share the slots evenly and in this order, the
+master D has none, and A1 is a replica of A. network.py has an example, and testdata/ has whole transcripts.
+"""
 
 import pytest
 

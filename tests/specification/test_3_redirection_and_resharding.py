@@ -1,5 +1,8 @@
 """The Redis Cluster specification, "Redirection and resharding".
 
+``Network("A B C (D) A1")`` is a formed cluster: the masters A, B and C share the slots evenly and in this order, the
+master D has none, and A1 is a replica of A. network.py has an example, and testdata/ has whole transcripts.
+
 The key ``b`` and all keys with the hash tag ``{b}`` are in slot 3300, which A owns at first.
 """
 
