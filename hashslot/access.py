@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
-from hashslot._config_files import acl_lines
 from hashslot.certificates import Certificates
+from hashslot.config_files import acl_lines
 from hashslot.connection import as_bytes
 from hashslot.directives import Directives, quoted, values_of, word_of, words, write_private
 from hashslot.errors import StartError

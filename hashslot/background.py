@@ -30,8 +30,6 @@ from pathlib import Path
 from typing import IO, Any, Final
 
 from hashslot import real_time
-from hashslot._published import PublishedCluster, split_announce
-from hashslot._waits import Wait, report, reporting_to
 from hashslot.access import Login
 from hashslot.cluster_views import parse_nodes
 from hashslot.clusters import Cluster
@@ -43,12 +41,14 @@ from hashslot.local_commands import command_of, printable
 from hashslot.persistent import PersistentCluster, PersistentNode, PersistentSentinel, PersistentShard
 from hashslot.ports import PortsTaken
 from hashslot.processes import python_command
+from hashslot.published import PublishedCluster, split_announce
 from hashslot.record import Record
 from hashslot.replicated import Sentinel
 from hashslot.server import Server
 from hashslot.server_set import ServerSet
 from hashslot.shard import Shard
 from hashslot.single import Node
+from hashslot.waits import Wait, report, reporting_to
 
 _KINDS: Final[dict[str, tuple[Callable[..., ServerSet], ...]]] = {
     "cluster": (Cluster, PersistentCluster),

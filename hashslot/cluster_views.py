@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from hashslot._waits import Wait
 from hashslot.errors import ReplyError
 from hashslot.server import Server, ask_all
+from hashslot.waits import Wait
 
 _LOAD_S: Final = 10.0
 _POLL_S: Final = 0.01

@@ -9,13 +9,13 @@ from functools import partial
 from inspect import signature
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
-from hashslot._durable_members import can_elect, durable_field, durable_position, has_lost_its_data, has_replicated
-from hashslot._health import absent_masters, cluster_problems
 from hashslot.cluster_views import View, first_slot, master_of_slots, views_of
 from hashslot.connection import as_bytes
 from hashslot.directives import values_of, word_of
+from hashslot.durable_members import can_elect, durable_field, durable_position, has_lost_its_data, has_replicated
 from hashslot.errors import FaultError, ReplyError, StartError
 from hashslot.faults import Fault
+from hashslot.health import absent_masters, cluster_problems
 from hashslot.injection import answering, exclusive, setting_of
 from hashslot.libraries import Endpoint
 from hashslot.lifecycle import PATIENCE_S, Options

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from hashslot import resp
-from hashslot._waits import Wait
+from hashslot.waits import Wait
 
 REPLY_TIMEOUT_S: Final = 60.0
 """The longest wait for a reply. A server on a busy machine may get no CPU time for many seconds."""

@@ -8,12 +8,12 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from hashslot import real_time
-from hashslot._waits import Wait
 from hashslot.cluster_views import View, master_of_slots, views_of
 from hashslot.errors import FaultError, ReplyError
 from hashslot.faults import Fault
 from hashslot.server import Server, fields
 from hashslot.slot_moves import ASK_PATIENCE_S, Redirections, SlotMove, wait_until
+from hashslot.waits import Wait
 
 if TYPE_CHECKING:
     from hashslot.clusters import Cluster

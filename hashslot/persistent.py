@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from hashslot import directories
-from hashslot._health import added_nodes
 from hashslot.clusters import Cluster
 from hashslot.directives import text_of, write_private
 from hashslot.errors import ReplyError, StartError
+from hashslot.health import added_nodes
 from hashslot.replicated import Sentinel
 from hashslot.server import Server
 from hashslot.server_set import ServerSet

@@ -21,9 +21,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from hashslot._waits import Wait
 from hashslot.errors import StartError
 from hashslot.programs import ROOT, Python
+from hashslot.waits import Wait
 
 _END_S: Final = 60.0
 _RUN_MODULE: Final = "import sys; sys.path[:] = {first!a} + sys.path + {last!a}; from {module} import main; main()"

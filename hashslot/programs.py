@@ -28,8 +28,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from hashslot import __version__
-from hashslot._waits import Wait
 from hashslot.errors import StartError
+from hashslot.waits import Wait
 
 HASHSLOT: Final = "hashslot"
 """The name for Hashslot's server, wherever it is installed."""

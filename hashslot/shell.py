@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster.admin.errors import Refused, UsageError
 from cluster.base.shell_commands import Placeholder, shell_command
 from hashslot import background
-from hashslot._changes import lost_files, newer_files
+from hashslot.changes import lost_files, newer_files
 from hashslot.directives import as_argument, collect
 from hashslot.listening import LOOPBACK
 from hashslot.local_commands import lines_of, printable, request_of

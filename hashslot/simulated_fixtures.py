@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import pytest
 
-from hashslot._real_redis_guard import guarded
+from hashslot.real_redis_guard import guarded
 from hashslot.simulated_addresses import configured_addresses, redis_addresses
 
 __tracebackhide__ = True

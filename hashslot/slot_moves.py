@@ -7,10 +7,10 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from hashslot._waits import Wait
 from hashslot.cluster_views import View, master_of_slots, views_of
 from hashslot.errors import ReplyError
 from hashslot.server import Server, ask_all
+from hashslot.waits import Wait
 
 ASK_PATIENCE_S: Final = 5.0
 """The time after which an ASK redirection counts as one that its client will never follow."""

@@ -61,7 +61,7 @@ def _parse_group_options(client: Session, argv: list[bytes], *, is_create: bool)
         if option != b"ENTRIESREAD" or argument is None:
             raise syntax_error(argv)
         count = parse_integer(argument)
-        # Redis and Hashslot 0.5 let the counter overflow, and propagate the negative result.
+        # Redis lets the counter overflow, and propagates the negative result.
         if count < ENTRIES_READ_UNKNOWN and not client.is_master_link:
             raise CommandError(b"ERR value for ENTRIESREAD must be positive or -1")
         options.entries_read = valid_entries_read(count)

@@ -186,7 +186,7 @@ class DataInstance(Instance):
     offset: int = 0
     """The server's position in the replication stream."""
     persistence_level: int = UNKNOWN
-    """See persistence_levels.py. Redis and Hashslot 0.7 report none."""
+    """See persistence_levels.py. Redis reports none."""
     is_hashslot: bool = False
     maxmemory: int = 0
     source_host: str | None = None

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from hashslot import background, resp
-from hashslot._waits import Wait
 from hashslot.server import LOG_FILE
+from hashslot.waits import Wait
 
 CONTROL_PORT = ("127.0.0.1", 7100)
 POLL_S = 0.1

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from hashslot import _changes
+from hashslot import changes
 from tests.support.tutorials import ExampleTerminal
 
 
@@ -26,7 +26,7 @@ from tests.support.tutorials import ExampleTerminal
     ],
 )
 def test_a_file_that_is_newer_than_the_start_is_named(tmp_path: Path, monkeypatch, changed: str, finding) -> None:
-    monkeypatch.setattr(_changes, "ROOT", tmp_path)
+    monkeypatch.setattr(changes, "ROOT", tmp_path)
     texts = {"common.conf": f"include {tmp_path}/nested.conf", "nested.conf": f"aclfile {tmp_path}/users.acl"}
     for name in (*texts, changed):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
@@ -34,7 +34,7 @@ def test_a_file_that_is_newer_than_the_start_is_named(tmp_path: Path, monkeypatc
         os.utime(tmp_path / name, (3, 3) if name == changed else (1, 1))
     status = {"nodes": [{"directory": str(tmp_path / "7000")}]}
 
-    found = _changes.newer_files(status, {"directives": {"include": tmp_path / "common.conf"}}, started_s=2)
+    found = changes.newer_files(status, {"directives": {"include": tmp_path / "common.conf"}}, started_s=2)
     assert [finding in text for text in found] == ([True] if finding else [])
 
 

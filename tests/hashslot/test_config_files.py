@@ -16,8 +16,8 @@ from cluster.base.files import text_files
 from cluster.base.resp.parser import split_inline
 from cluster.node.config.command_line import parse_command_line
 from cluster.node.config.live import Config
-from hashslot._config_files import Configuration, normalized_text
 from hashslot.access import Login, plan_access
+from hashslot.config_files import Configuration, normalized_text
 from hashslot.directives import as_argument, split_line, word_of
 
 PIECES = [*(bytes([byte]) for byte in b" \t\v\r\n\0\"'\\xn4a#\xff"), b"\\x41", "ü".encode()]

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from hashslot._published import PublishedCluster, split_announce
 from hashslot.background import Keeper
 from hashslot.ports import lease_ports
+from hashslot.published import PublishedCluster, split_announce
 from tests.support.servers import REPOSITORY
 
 SCRIPT = REPOSITORY / "examples/containers/test-cluster.sh"

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import hashslot
-from hashslot import _waits, background, real_time
+from hashslot import background, real_time, waits
 from hashslot.connection import Connection
 from hashslot.slot_moves import wait_until
 from tests.support.servers import REPOSITORY
@@ -33,8 +33,8 @@ def explains(pattern: str) -> Iterator[None]:
     def end(text: str) -> None:
         raise Explained(text)
 
-    with pytest.MonkeyPatch.context() as patch, _waits.reporting_to(end), pytest.raises(Explained, match=pattern):
-        patch.setattr(_waits, "EXPLAIN_AFTER_S", 0)
+    with pytest.MonkeyPatch.context() as patch, waits.reporting_to(end), pytest.raises(Explained, match=pattern):
+        patch.setattr(waits, "EXPLAIN_AFTER_S", 0)
         yield
 
 
@@ -54,7 +54,7 @@ def test_a_wait_is_explained_after_five_seconds_and_then_every_fifteen(monkeypat
     now = [0.0]
     monkeypatch.setattr(real_time, "monotonic", lambda: now[0])
     monkeypatch.setattr(real_time, "sleep", lambda seconds: now.__setitem__(0, now[0] + seconds))
-    wait = _waits.Wait("a replica", lambda: "it is loading")
+    wait = waits.Wait("a replica", lambda: "it is loading")
     while wait.elapsed_s < 30:
         wait.sleep(1)
     assert capsys.readouterr().err == "".join(
@@ -68,7 +68,7 @@ def test_a_migration_names_its_missing_step() -> None:
 
 
 def test_a_server_that_does_not_reply_is_named(short_tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_waits, "_SLICE_S", 0)
+    monkeypatch.setattr(waits, "_SLICE_S", 0)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(short_tmp_path / "control"))
         listener.listen()
@@ -87,7 +87,7 @@ def test_the_cli_shows_the_waits_of_a_keeper_before_its_result(capsys) -> None:
 
 @pytest.mark.slow
 def test_an_unhealthy_cluster_names_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(_waits, "_SLICE_S", 60)  # Only the wait for health is long.
+    monkeypatch.setattr(waits, "_SLICE_S", 60)  # Only the wait for health is long.
     with hashslot.Cluster(1, 1) as cluster:
         master, replica = cluster.nodes
         replica.call("CONFIG", "SET", "masteruser", "nobody", "masterauth", "wrong")

@@ -16,8 +16,8 @@ A held PING gets no PONG. A master serves once a majority has answered, so the c
 writes that are lost when the original resumes.
 
 Addresses identify no process: NAT, a second interface or ``cluster-announce-ip`` can give one process two addresses,
-and two processes one. Redis and Hashslot 0.7 send no run id, but a process keeps only one link to each peer. So if such
-a node connects from a new address, the question is asked on its present link.
+and two processes one. Redis sends no run id, but a process keeps only one link to each peer. So if a Redis node
+connects from a new address, the question is asked on its present link.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ takes the address at which its peers reach it, but keeps its present one while a
 if A reaches this host at 10.0.0.1 and B at 192.168.0.1, neither a failure of A nor a MEET from B changes the address.
 
 Behind NAT, the socket shows only the private address. If the operator has written the public one into nodes.conf, it
-stays while a peer's gossip shows that the peer has connected to it. The first PING on a link has that entry. Redis and
-Hashslot 0.7 may send it later, and the address is then restored.
+stays while a peer's gossip shows that the peer has connected to it. The first PING on a link has that entry. Redis may
+send it later, and the address is then restored.
 """
 
 from __future__ import annotations

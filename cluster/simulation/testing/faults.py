@@ -80,7 +80,7 @@ class Faults:
             self.first_trigger = current_sites()
         self.accounts[fault] = []
         self._note(fault, str(request))
-        rng = Random(f"fault {world.seed} {fault._replace(row=ROWS[fault.row].alias or fault.row)}")
+        rng = Random(f"fault {world.seed} {fault}")
         begin_ms = world.now_ms
         self.triggers[fault] = request.instance.name, begin_ms - EPOCH_MS
         hit = Hit(

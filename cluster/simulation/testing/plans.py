@@ -88,8 +88,7 @@ def read_plan(text: str, words: set[str]) -> tuple[Planned, ...]:
         found = re.fullmatch(r"([\w-]+)@(\S+):([1-9]\d*)", part)
         if found is None or found[1] not in ROWS:
             raise ValueError(f"{part!r} is not a fault. Copy the faults from a report, as in lost-reply@INCRBY:3")
-        rows = [name for name, row in ROWS.items() if found[1] in (name, row.alias)]
-        if not (rows := [name for name in rows if is_met(ROWS[name].needs, {*words, *KINDS, NEW_KEYS})]):
+        if not is_met(ROWS[found[1]].needs, {*words, *KINDS, NEW_KEYS}):
             raise ValueError(f"the fault {part} does not fit the servers of this test")
-        plan.append(Planned(rows[0], found[2], int(found[3])))
+        plan.append(Planned(found[1], found[2], int(found[3])))
     return tuple(plan)

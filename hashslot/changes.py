@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from hashslot import real_time
-from hashslot._config_files import Configuration
+from hashslot.config_files import Configuration
 from hashslot.directives import word_of
 from hashslot.programs import HASHSLOT, ROOT
 
