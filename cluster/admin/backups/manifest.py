@@ -14,9 +14,11 @@ import hashlib
 import json
 import os
 from collections.abc import Mapping
-from typing import Any, BinaryIO, Final
+from io import BufferedIOBase
+from typing import Annotated, BinaryIO, Final, TypeAlias, cast
 
 import attrs
+import msgspec
 
 from cluster.admin.errors import Refused, refusing_os_errors
 from cluster.base.machine import MACHINE
@@ -26,8 +28,10 @@ FORMAT_VERSION: Final = 1
 MANIFEST_NAME: Final = "manifest.json"
 FUNCTIONS_NAME: Final = "functions.dump"
 USERS_NAME: Final = "users.acl"
-_READ_BYTES: Final = 1 << 20
 _MANIFEST_BYTES_MAX: Final = 64 << 20
+
+_Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
+_Slot: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=SLOT_COUNT)]
 
 
 @attrs.frozen
@@ -35,7 +39,7 @@ class File:
     """A file in the directory of a backup."""
 
     name: str
-    size: int
+    size: _Count
     sha256: str
 
 
@@ -44,15 +48,15 @@ class ShardFile:
     """The RDB file of one master, and the state of that master at the moment of the backup."""
 
     file: File
-    slots: tuple[tuple[int, int], ...]  # Inclusive ranges.
-    migrating: tuple[int, ...] = ()  # Own slots of which another shard has keys too.
-    importing: tuple[int, ...] = ()  # Slots of other shards that move here key by key.
-    keys: Mapping[int, int] = attrs.field(factory=dict)
+    slots: tuple[tuple[_Slot, _Slot], ...]  # Inclusive ranges.
+    migrating: tuple[_Slot, ...]  # Own slots of which another shard has keys too.
+    importing: tuple[_Slot, ...]  # Slots of other shards that move here key by key.
+    keys: Mapping[_Count, _Count]
     """The key count of each database according to INFO. The file can also contain hidden keys."""
-    node_id: str = ""
-    address: str = ""
-    version: str = ""
-    used_memory: int = 0
+    node_id: str
+    address: str
+    version: str
+    used_memory: _Count
 
     @property
     def owned_slots(self) -> set[int]:
@@ -73,10 +77,10 @@ class Manifest:
     """The description of a whole backup."""
 
     format_version: int
-    created_unix_ms: int
+    created_unix_ms: _Count
     shards: tuple[ShardFile, ...]
-    functions: File | None = None  # The reply to FUNCTION DUMP. None: there are no functions.
-    users: File | None = None  # The lines of ACL LIST. None: they could not be read.
+    functions: File | None  # The reply to FUNCTION DUMP. None: there are no functions.
+    users: File | None  # The lines of ACL LIST. None: they could not be read.
     node_ids: tuple[str, ...] = ()  # Of all nodes. Empty for a single server, and in backups of 0.2.
     allows_shrinking: bool = False  # The operator has accepted that older backups have far more keys.
     has_exact_users: bool = False  # Users with ambiguous lines were left out. Before 0.5, ``restore`` must check that.
@@ -103,9 +107,7 @@ def read_manifest(directory: str | os.PathLike[str]) -> Manifest:
     try:
         with refusing_os_errors(f"Cannot read {path}"), MACHINE.files.open_file(path, "rb") as file:
             return _manifest(json.loads(file.read(_MANIFEST_BYTES_MAX)))
-    except KeyError as error:
-        raise Refused(f"[ERR] {path} is damaged: the field {error} is missing") from None
-    except (ValueError, TypeError, RecursionError) as error:
+    except (ValueError, RecursionError) as error:
         raise Refused(f"[ERR] {path} is damaged: {error}") from None
 
 
@@ -123,79 +125,21 @@ def verify_content(path: str, file: BinaryIO, expected: File) -> None:
     if size != expected.size:
         raise Refused(f"[ERR] {path} has {size} bytes, but the manifest says {expected.size}.")
     file.seek(0)
-    digest = hashlib.sha256()
-    while chunk := file.read(_READ_BYTES):
-        digest.update(chunk)
-    if digest.hexdigest() != expected.sha256:
+    if hashlib.file_digest(cast(BufferedIOBase, file), "sha256").hexdigest() != expected.sha256:
         raise Refused(f"[ERR] {path} is damaged: its checksum does not match the manifest.")
 
 
-def _manifest(value: object) -> Manifest:
-    fields = _typed(value, dict)
-    version = _count(fields["format_version"])
-    if version != FORMAT_VERSION:
-        raise Refused(f"[ERR] The backup has format {version}, and this program reads only format {FORMAT_VERSION}.")
-    shards = tuple(map(_shard, _typed(fields["shards"], list)))
-    ranges = sorted(pair for shard in shards for pair in shard.slots)
+def _manifest(fields: object) -> Manifest:
+    """Validate the parsed JSON of a manifest. Raises ValueError, and Refused for another format."""
+    if isinstance(fields, dict) and (version := fields.get("format_version", FORMAT_VERSION)) != FORMAT_VERSION:
+        raise Refused(f"[ERR] The backup has format {version!r}, and this program reads only format {FORMAT_VERSION}.")
+    manifest = msgspec.convert(fields, Manifest, str_keys=True)
+    ranges = sorted(pair for shard in manifest.shards for pair in shard.slots)
+    if any(first > last for first, last in ranges):
+        raise ValueError("a range of slots ends before it begins")
     if [first for first, _ in ranges] + [SLOT_COUNT] != [0] + [last + 1 for _, last in ranges]:
         raise ValueError("its shards do not cover every slot exactly once")
-    functions, users = (None if fields[name] is None else _file(fields[name]) for name in ("functions", "users"))
-    node_ids = tuple(_typed(node_id, str) for node_id in _typed(fields.get("node_ids", []), list))
-    allows_shrinking = _typed(fields.get("allows_shrinking", False), bool)
-    has_exact_users = _typed(fields.get("has_exact_users", False), bool)
-    created_unix_ms = _count(fields["created_unix_ms"])
-    server = None if fields.get("server") is None else _server(_typed(fields["server"], dict))
-    return Manifest(
-        version, created_unix_ms, shards, functions, users, node_ids, allows_shrinking, has_exact_users, server
-    )
-
-
-def _server(fields: Mapping[str, object]) -> SingleServer:
-    history = tuple(_typed(replid, str) for replid in _typed(fields["history"], list))
-    return SingleServer(_typed(fields["run_id"], str), _typed(fields["started_unix_ms"], int), history)
-
-
-def _shard(value: object) -> ShardFile:
-    fields = _typed(value, dict)
-    slots = tuple((_slot(first), _slot(last)) for first, last in _typed(fields["slots"], list))
-    if any(first > last for first, last in slots):
-        raise ValueError("a range of slots ends before it begins")
-    return ShardFile(
-        file=_file(fields["file"]),
-        slots=slots,
-        migrating=tuple(map(_slot, _typed(fields["migrating"], list))),
-        importing=tuple(map(_slot, _typed(fields["importing"], list))),
-        keys={_count(int(database)): _count(count) for database, count in _typed(fields["keys"], dict).items()},
-        node_id=_typed(fields["node_id"], str),
-        address=_typed(fields["address"], str),
-        version=_typed(fields["version"], str),
-        used_memory=_count(fields["used_memory"]),
-    )
-
-
-def _file(value: object) -> File:
-    fields = _typed(value, dict)
-    name = _typed(fields["name"], str)
-    if name in ("", os.curdir, os.pardir) or os.sep in name or not name.isprintable():
-        raise ValueError(f"{name!r} is not a file name")
-    return File(name, _count(fields["size"]), _typed(fields["sha256"], str))
-
-
-def _slot(value: object) -> int:
-    slot = _count(value)
-    if slot >= SLOT_COUNT:
-        raise ValueError(f"{slot} is not a slot")
-    return slot
-
-
-def _count(value: object) -> int:
-    count: int = _typed(value, int)
-    if count < 0:
-        raise ValueError(f"{count} is negative")
-    return count
-
-
-def _typed(value: object, kind: type) -> Any:
-    if type(value) is not kind:
-        raise TypeError(f"expected {kind.__name__}, found {type(value).__name__}")
-    return value
+    for name in (file.name for file in manifest.files):
+        if name in ("", os.curdir, os.pardir) or os.sep in name or not name.isprintable():
+            raise ValueError(f"{name!r} is not a file name")
+    return manifest

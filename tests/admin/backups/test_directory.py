@@ -15,8 +15,8 @@ from cluster.admin.errors import Refused
 
 def write_backup(path: Path) -> Manifest:
     with NewDirectory(str(path)) as directory:
-        shard = ShardFile(directory.write("shard-1.rdb", [b"ab", b"c"]), ((0, 16383),), keys={0: 3})
-        manifest = Manifest(1, 5, (shard,))
+        shard = ShardFile(directory.write("shard-1.rdb", [b"ab", b"c"]), ((0, 16383),), (), (), {0: 3}, "", "", "", 0)
+        manifest = Manifest(1, 5, (shard,), None, None)
         directory.write(MANIFEST_NAME, [manifest_text(manifest).encode()])
         assert not (path / MANIFEST_NAME).exists()
         directory.publish()
@@ -87,8 +87,12 @@ def test_a_full_disk_leaves_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         (MANIFEST_NAME, "16383", "16382", "every slot exactly once"),
         (MANIFEST_NAME, "shard-1", "../shard-1", "not a file name"),
         (MANIFEST_NAME, '"format_version": 1', '"format_version": 2', "has format 2"),
-        (MANIFEST_NAME, '"size": 3', '"size": "3"', "expected int"),
-        (MANIFEST_NAME, '"users"', '"user"', "'users' is missing"),
+        (MANIFEST_NAME, '"size": 3', '"size": "3"', "Expected `int`, got `str` - at `$.shards[0].file.size`"),
+        (MANIFEST_NAME, '"size": 3', '"size": -3', "Expected `int` >= 0"),
+        (MANIFEST_NAME, '"importing": []', '"importing": [16384]', "Expected `int` <= 16383"),
+        (MANIFEST_NAME, '"importing"', '"imported"', "missing required field `importing`"),
+        (MANIFEST_NAME, '"0": 3', '"first": 3', "$.shards[0].keys"),
+        (MANIFEST_NAME, '"users"', '"user"', "missing required field `users`"),
         (MANIFEST_NAME, "{", "", "is damaged"),
     ],
 )

@@ -12,10 +12,10 @@ from cluster.admin.backups.rotation import Backup, decide_retention, is_much_ful
 def backup(*keys: int, masters: str = "abcd", replicas: str = "", accepts: bool = False) -> Manifest:
     """Return a manifest with so many keys in its shards. Each letter is a node."""
     shards = tuple(
-        ShardFile(File("f", 0, ""), ((index, index),), keys={0: count}, node_id=masters[index])
+        ShardFile(File("f", 0, ""), ((index, index),), (), (), {0: count}, masters[index], "", "", 0)
         for index, count in enumerate(keys)
     )
-    return Manifest(1, 0, shards, node_ids=tuple(masters[: len(keys)] + replicas), allows_shrinking=accepts)
+    return Manifest(1, 0, shards, None, None, node_ids=tuple(masters[: len(keys)] + replicas), allows_shrinking=accepts)
 
 
 def fates(keep: int, *manifests: Manifest) -> str:
@@ -83,6 +83,7 @@ def test_a_backup_without_the_ids_of_all_nodes_is_known_by_its_masters() -> None
 def test_backup_of_a_single_server_is_displaced_only_by_its_own_history(
     server: SingleServer | None, is_same: bool
 ) -> None:
-    plain = Manifest(1, 100, (ShardFile(File("f", 0, ""), ((0, 16383),), address="127.0.0.1:6379"),))
+    shard = ShardFile(File("f", 0, ""), ((0, 16383),), (), (), {}, "", "127.0.0.1:6379", "", 0)
+    plain = Manifest(1, 100, (shard,), None, None)
     older, newer = attrs.evolve(plain, server=SingleServer("run", 0, ("id",))), attrs.evolve(plain, server=server)
     assert fates(1, newer, older) == ("displaced" if is_same else "foreign")

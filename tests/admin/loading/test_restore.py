@@ -238,7 +238,10 @@ def test_the_manifest_decides_on_keys_and_existing_users_stay(servers: Servers, 
     owner = file_with(source, tmp_path / "0.rdb", b="seen", a="hidden")
     importer = file_with(source, tmp_path / "1.rdb", **{"b": "unseen", "{b}moved": "1", "a": "own", "c": "hidden"})
     (tmp_path / "users.acl").write_text("user default off -@all\nuser app on >word ~app:* +get (~b +set)\n")
-    shards = (ShardFile(owner, ((0, 8191),), (open_slot,)), ShardFile(importer, ((8192, 16383),), (), (open_slot,)))
+    shards = (
+        ShardFile(owner, ((0, 8191),), (open_slot,), (), {}, "", "", "", 0),
+        ShardFile(importer, ((8192, 16383),), (), (open_slot,), {}, "", "", "", 0),
+    )
     manifest = Manifest(1, 0, shards, None, described(tmp_path / "users.acl"))
     (tmp_path / "manifest.json").write_text(manifest_text(manifest))
     output = tool("restore", target.address, tmp_path)
