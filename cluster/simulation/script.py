@@ -19,7 +19,6 @@ Among the values, ``100..500`` is a random number and ``a|b`` a random choice. `
 
 from __future__ import annotations
 
-import codecs
 import re
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -29,6 +28,7 @@ from typing import Final, NamedTuple, TypeAlias
 import attrs
 
 from cluster.admin.command_line import CommandLineError
+from cluster.base.files.text_files import normalized_text
 from cluster.simulation.machines.node import PORT, Configuration, Node
 from cluster.simulation.steps import table
 from cluster.simulation.steps.flow import Wait
@@ -47,6 +47,7 @@ _FACTS: Final[dict[str, Callable[[Node], str]]] = {
 _NAME_NODES: Final = ("CLUSTER", "SENTINEL", "REPLICAOF", "SLAVEOF", "FAILOVER", "MIGRATE")
 """The commands whose arguments name nodes."""
 _BAD_COMMAND: Final = re.compile(r" refused: (ERR (?:unknown (?:sub)?command|Unknown option|wrong number of arg).*)")
+_NOT_UTF_8: Final = "the file is not UTF-8 text"
 _OnSkip: TypeAlias = Callable[[str, list[str]], None]
 """A function that gets a step which does nothing, and its words."""
 
@@ -217,15 +218,13 @@ def _value_of(world: World, word: str) -> int | str | None:
 def read_steps(path: Path) -> tuple[str, ...]:
     """Return the steps in a file of UTF-8, or of UTF-16 as PowerShell writes it. Raises ScriptError."""
     try:
-        content = path.read_bytes()
-        is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        text = content.decode("utf-16" if is_wide else "utf-8-sig")
+        text = normalized_text(path.read_bytes()).decode()
     except OSError as error:
         raise ScriptError(error.strerror) from None
     except UnicodeError:
-        text = "\0"
+        raise ScriptError(_NOT_UTF_8) from None
     if "\0" in text:
-        raise ScriptError("the file is not UTF-8 text")
+        raise ScriptError(_NOT_UTF_8)
     validate(steps_in(text))
     return steps_in(text)
 

@@ -22,7 +22,6 @@ from hashslot.directives import as_argument, split_line, word_of
 
 PIECES = [*(bytes([byte]) for byte in b" \t\v\r\n\0\"'\\xn4a#\xff"), b"\\x41", "ü".encode()]
 TEXTS = st.lists(st.sampled_from(PIECES), max_size=12).map(b"".join)
-MARKS = [b"", codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE]
 AS_SAVED = pytest.mark.parametrize(
     ("encoding", "line_end"), [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n"), ("utf-8", "\r")]
 )
@@ -35,9 +34,10 @@ def test_a_line_has_the_same_words_as_in_a_node(line: bytes) -> None:
     assert split_inline(as_argument(os.fsdecode(line)).encode()) == [line]
 
 
-@given(st.sampled_from(MARKS), TEXTS)
-def test_a_file_has_the_same_text_as_in_a_node(mark: bytes, text: bytes) -> None:
-    assert normalized_text(mark + text) == text_files.normalized_text(mark + text)
+@given(st.sampled_from(["utf-8", "utf-16-le", "utf-16-be"]), TEXTS)
+def test_a_file_has_the_same_text_as_in_a_node(encoding: str, text: bytes) -> None:
+    for content in (text, codecs.BOM_UTF8 + text, f"\ufeff{text.decode('latin-1')}".encode(encoding)):
+        assert normalized_text(content) == text_files.normalized_text(content)
 
 
 @AS_SAVED

@@ -2,35 +2,18 @@
 
 from __future__ import annotations
 
-import codecs
-from typing import Final
+import errno
 
-_MARKS: Final = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32"),  # Before the mark of UTF-16, with which it begins.
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
+import webencodings
 
 
 def normalized_text(content: bytes) -> bytes:
-    """Return a file's text without its byte-order mark, converted to UTF-8 if the mark names another encoding.
+    """Return a file's text without its byte-order mark, converted to UTF-8 if it is UTF-16. Raises OSError.
 
-    Text without a mark stays unchanged, and so does text that is not valid in the mark's encoding. If the text has no
-    LF, each CR becomes one.
+    Without a mark, the bytes stay unchanged in any encoding. If the text has no LF, each CR becomes one.
     """
-    text = _without_mark(content)
+    try:
+        text: bytes = webencodings.decode(content, "utf-8", "surrogateescape")[0].encode(errors="surrogateescape")
+    except UnicodeError:
+        raise OSError(errno.EILSEQ, "The UTF-16 text is truncated or damaged") from None
     return text if b"\n" in text else text.replace(b"\r", b"\n")
-
-
-def _without_mark(content: bytes) -> bytes:
-    for mark, encoding in _MARKS:
-        if content.startswith(mark):
-            if encoding == "utf-8":
-                return content[len(mark) :]
-            try:
-                return content.decode(encoding).encode()
-            except UnicodeError:
-                return content
-    return content

@@ -6,7 +6,6 @@ Canonical text is the result of ``dump``: no blanks, the shortest digits of each
 
 from __future__ import annotations
 
-import codecs
 import re
 from collections.abc import Iterable
 from itertools import accumulate
@@ -162,22 +161,11 @@ def _with_canonical_text(tree: Any) -> tuple[Any, bytes]:
     return tree, canonical
 
 
-def _other_encoding(text: bytes) -> bytes | None:
-    """Return the likely encoding of a text that is not plain UTF-8."""
-    if text.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or (len(text) > 1 and text[:2].count(0) == 1):
-        return b"UTF-16"
-    if text.startswith(codecs.BOM_UTF8):
-        return b"UTF-8 with a byte order mark"
+def _refusal(text: bytes, reason: str) -> CommandError:
     try:
         text.decode()
-    except UnicodeDecodeError as failure:
-        return b"Windows-1252 or a similar encoding, from byte %d on" % failure.start
-    return None
-
-
-def _refusal(text: bytes, reason: str) -> CommandError:
-    if encoding := _other_encoding(text):
-        return CommandError(b"ERR Couldn't parse as UTF-8 string: the text seems to be " + encoding)
+    except UnicodeDecodeError:
+        return CommandError(b"ERR Couldn't parse as UTF-8 string")
     complaint = next((words for part, words in _ERROR_TEXTS.items() if part in reason), b"expected value")
     if location := _PLACE.search(reason):
         text = text[: int(location[1]) + (complaint != b"trailing characters")]

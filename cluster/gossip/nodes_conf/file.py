@@ -101,12 +101,11 @@ class NodesConfFile:
         try:
             with MACHINE.files.open_file(self.path, "rb") as file:
                 content = file.read()
+            text = normalized_text(content).decode("latin-1")
         except FileNotFoundError:
             return None
         except OSError as error:
-            reason = os.strerror(error.errno or 0)
-            raise ConfigError(f"Loading the cluster node config from {self.name}: {reason}") from error
-        text = normalized_text(content).decode("latin-1")
+            raise ConfigError(f"Loading the cluster node config from {self.name}: {error.strerror}") from error
         if text.rstrip("\0").endswith("\n"):
             text = text.rstrip("\0")  # A power cut can keep the old content with the length of the new one.
         return parse(text, now_ms) if content else None

@@ -252,7 +252,7 @@ class AclAdapter:
         path = os.fsencode(self._server.settings.aclfile)
         try:
             with MACHINE.files.open_file(path, "rb") as file:
-                text = file.read()
+                text = normalized_text(file.read())
         except OSError as failure:
             reason = os.fsencode(failure.strerror or str(failure))
             raise DefinitionError(b"Error loading ACLs, opening file '%b': %b" % (path, reason)) from None
@@ -263,7 +263,7 @@ class AclAdapter:
         try:
             return parse_users(self._acl, text, path)
         except DefinitionError as refusal:
-            users = [line.split()[2:] for line in normalized_text(text).splitlines()]
+            users = [line.split()[2:] for line in text.splitlines()]
             advice = advice_on_users("", users, self._server.settings).encode()
             # The advice comes first, because the log cuts long lines.
             raise DefinitionError(b"%b %b" % (advice, refusal.message) if advice else refusal.message) from None

@@ -80,7 +80,7 @@ def expand(path: str) -> list[str]:
 
 
 def read(path: str) -> bytes:
-    """Return a file's text. Raises OSError if it is too large or cannot be opened. A directory has no text."""
+    """Return a file's text. Raises OSError if it is too large or cannot be read. A directory has no text."""
     descriptor = MACHINE.files.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         return without_nuls(normalized_text(_read_all(descriptor)))

@@ -30,12 +30,9 @@ def printable(text: str) -> str:
 
 
 def word_text(word: bytes, *, is_quoted: bool = False) -> str:
-    """Return the beginning of a word. If that is no UTF-8, its bytes beyond ASCII look like ``\\xff``."""
-    try:
-        text = codecs.getincrementaldecoder("utf-8")().decode(word[:WORD_BYTES_MAX], len(word) <= WORD_BYTES_MAX)
-    except UnicodeDecodeError:
-        text = word[:WORD_BYTES_MAX].decode("ascii", errors="backslashreplace")
-    text = printable(text)
+    """Return the beginning of a word. Bytes that are no UTF-8 look like ``\\xff``."""
+    decoder = codecs.getincrementaldecoder("utf-8")("backslashreplace")  # It omits a character that the limit splits.
+    text = printable(decoder.decode(word[:WORD_BYTES_MAX], final=len(word) <= WORD_BYTES_MAX))
     text = f'"{text}"' if is_quoted or not text or " " in text else text
     return text if len(word) <= WORD_BYTES_MAX else f"{text}… ({len(word)} bytes)"
 

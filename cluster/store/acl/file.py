@@ -10,7 +10,6 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.base.files.text_files import normalized_text
 from cluster.base.resp.quoting import quote
 from cluster.store.acl.access import AccessControl
 from cluster.store.acl.describe import describe_user, rules_by_selector
@@ -97,7 +96,7 @@ def parse_users(acl: AccessControl, text: bytes, path: bytes) -> list[User]:
     """Parse the text of an ACL file. Raises DefinitionError with all problems in one line."""
     users: dict[bytes, User] = {}
     problems: list[bytes] = []
-    for number, raw in enumerate(normalized_text(text).split(b"\n"), start=1):
+    for number, raw in enumerate(text.split(b"\n"), start=1):
         line = c_string(raw).strip(b" \t\r")
         if not line:
             continue

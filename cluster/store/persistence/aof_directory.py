@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 
 from cluster.base.errors import ConfigError
 from cluster.base.files.atomic_files import DATA_DIRECTORY_MODE, Replacement, sync_directory
+from cluster.base.files.text_files import normalized_text
 from cluster.base.machine import MACHINE
 from cluster.base.settings import Settings
 from cluster.store.persistence.aof_manifest import (
@@ -117,7 +118,7 @@ class AofDirectory:
                 return
         try:
             with MACHINE.files.open_file(path, "rb") as file:
-                text = file.read()
+                text = normalized_text(file.read())
         except OSError as failure:
             raise ConfigError(
                 f"Fatal error: can't open the AOF manifest file {path} for reading: {failure.strerror}"

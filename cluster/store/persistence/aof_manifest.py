@@ -21,7 +21,6 @@ from typing import Final
 import attrs
 
 from cluster.base.errors import HashslotError
-from cluster.base.files.text_files import normalized_text
 from cluster.base.resp.integers import atoll
 from cluster.base.resp.parser import split_inline
 from cluster.base.resp.quoting import needs_quotes, quote
@@ -151,7 +150,7 @@ def parse_manifest(text: bytes) -> Manifest:
     base: AofFile | None = None
     history: list[AofFile] = []
     incrs: list[AofFile] = []
-    for number, raw in enumerate(io.BytesIO(normalized_text(text)), start=1):  # Only LF ends a line.
+    for number, raw in enumerate(io.BytesIO(text), start=1):  # Only LF ends a line.
         if raw.startswith(b"#"):
             continue
         file = _parse_line(raw, number)

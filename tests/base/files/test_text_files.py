@@ -8,20 +8,13 @@ from pathlib import Path
 import pytest
 
 from cluster.base.files.text_files import normalized_text
-from cluster.base.settings import Settings
 from cluster.gossip.nodes_conf.file import NodesConfFile
 from cluster.node.config import file as config_file
-from cluster.store.acl.access import AccessControl
-from cluster.store.acl.file import parse_users
-from cluster.store.persistence.aof_manifest import parse_manifest
-from cluster.store.sessions.key_positions import key_positions_or_none
-from cluster.store.sessions.registry import read_records
 
 WAYS = {
     "utf-8": lambda text: codecs.BOM_UTF8 + text.encode(),
     "utf-16-le": lambda text: codecs.BOM_UTF16_LE + text.encode("utf-16-le"),
     "utf-16-be": lambda text: codecs.BOM_UTF16_BE + text.encode("utf-16-be"),
-    "utf-32": lambda text: text.encode("utf-32"),
 }
 NODE = "a" * 40 + " 127.0.0.1:7000@17000 myself,master - 0 0 1 connected 0-5\r\nvars currentEpoch 1 lastVoteEpoch 0\r\n"
 
@@ -33,13 +26,9 @@ def test_a_marked_text_reads_like_a_clean_one(way: str, tmp_path: Path) -> None:
         return str(tmp_path / name)
 
     assert config_file.read(save("redis.conf", "# Größe\r\nport 7000\r\n")) == "# Größe\r\nport 7000\r\n".encode()
-    acl = AccessControl(Settings(), read_records, key_positions_or_none)
-    assert [user.name for user in parse_users(acl, WAYS[way]("user alice on\r\n"), b"users.acl")] == [b"alice"]
     loaded = NodesConfFile(save("nodes.conf", NODE)).load(0)
     assert loaded is not None
     assert loaded.state.myself.port == 7000
-    manifest = parse_manifest(WAYS[way]("file a.1.base.rdb seq 1 type b\r\n"))
-    assert manifest.base is not None
 
 
 def test_lines_that_end_with_cr_alone_are_lines() -> None:
@@ -47,6 +36,11 @@ def test_lines_that_end_with_cr_alone_are_lines() -> None:
     assert normalized_text(b"port 7000\r\nrequirepass a\rb") == b"port 7000\r\nrequirepass a\rb"
 
 
-def test_text_without_a_mark_or_against_it_stays_as_it_is() -> None:
-    for text in (b"", b"port 7000", b"\xe9t\xe9", codecs.BOM_UTF16_LE + b"odd", b"\xef\xbbx"):
+def test_text_without_a_mark_stays_as_it_is() -> None:
+    for text in (b"", b"port 7000", b"\xe9t\xe9", b"\xef\xbbx"):
         assert normalized_text(text) == text
+
+
+def test_truncated_utf_16_is_refused() -> None:
+    with pytest.raises(OSError, match="UTF-16 text is truncated"):
+        normalized_text("requirepass secret".encode("utf-16")[:-1])
