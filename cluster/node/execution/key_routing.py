@@ -1,7 +1,8 @@
-"""Counts the keys of a request that this node lacks, which decide the routing in a slot that is being migrated.
+"""Routes a client's request or a script's command for which slot_maps.py has no quick answer.
 
-A count of None means that the request would put a key into another database, whose keys may have been migrated already.
-Such a request gets TRYAGAIN. A key in doubt (node/migration/keys_in_doubt.py) never counts as missing.
+In a slot that is being migrated, the outcome depends on the number of keys that this node lacks. A count of None means
+that the request would put a key into another database, whose keys may have been migrated already. Such a request gets
+TRYAGAIN. A key in doubt (node/migration/keys_in_doubt.py) never counts as missing.
 
 Source: getNodeByQuery in cluster.c of Valkey 9.1.
 """
@@ -10,23 +11,60 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from itertools import pairwise
+from typing import TYPE_CHECKING
 
-from cluster.gossip.state import ClusterState
+from cluster.slots.hashing import key_slot
+from cluster.slots.routing import Outcome, Request, route
 from cluster.store.keyspace.database import Database
 from cluster.store.keyspace.strings import parse_int64
 from cluster.store.sessions.key_positions import keys_of
+from cluster.store.sessions.redirections import readonly_flag
 from cluster.store.sessions.registry import Command
 from cluster.store.sessions.session import Session
+
+if TYPE_CHECKING:
+    from cluster.node.execution.script_calls import ScriptRun
 
 Doubts = Collection[tuple[int, bytes]]
 
 
-def is_open(state: ClusterState, slot: int) -> bool:
-    """Return whether a slot is migrating or importing."""
-    return slot in state.migrating or slot in state.importing
+def route_keys(
+    client: Session, cmd: Command, argv: list[bytes], keys: list[bytes], slot: int, request: int, run: ScriptRun | None
+) -> Outcome:
+    """Route a command of ``client``, which is the script's own session if ``run`` is given.
+
+    ``request`` has the flags of :class:`Request` that only the caller knows, such as those about writes.
+    """
+    server = client.server
+    cluster = server.cluster
+    assert cluster is not None
+    first_slot = slot if slot >= 0 else key_slot(keys[0])
+    request |= _routing_flags(client if run is None else run.caller, cmd, first_slot)
+    if first_slot not in cluster.migrating and first_slot not in cluster.importing:
+        return route(cluster, request, keys, slot, 0, server.settings)
+    doubts = server.keys_in_doubt.in_slot(first_slot)
+    if run is None:
+        missing = _missing_in_request(client, cmd, argv, keys, doubts)
+    else:
+        missing = _missing_in_script(client.db, cmd, argv, keys, run.keys_here(client.db.index), doubts)
+    outcome = Outcome.TRY_AGAIN if missing is None else route(cluster, request, keys, slot, missing, server.settings)
+    if run is not None and outcome is Outcome.HERE:
+        run.keys_here(client.db.index).update(keys)
+    return outcome
 
 
-def missing_in_request(
+def _routing_flags(client: Session, cmd: Command, slot: int) -> int:
+    request = readonly_flag(client, slot)
+    if client.asking or cmd.implies_asking:
+        request |= Request.ASKING
+    if cmd.is_shard_pubsub:
+        request |= Request.SHARD_PUBSUB
+    if not cmd.uses_only_keys and cmd.name == b"migrate":
+        request |= Request.MIGRATE
+    return request
+
+
+def _missing_in_request(
     client: Session, cmd: Command, argv: list[bytes], keys: list[bytes], doubts: Doubts
 ) -> int | None:
     """Count the missing ``keys`` of a client's request. Those of EXEC are the keys of its queue."""
@@ -39,7 +77,7 @@ def missing_in_request(
     return _missing_in_databases(database, client.transaction.queue, doubts) if cmd.is_exec else 0
 
 
-def missing_in_script(
+def _missing_in_script(
     database: Database, cmd: Command, argv: list[bytes], keys: list[bytes], keys_here: set[bytes], doubts: Doubts
 ) -> int | None:
     """Count the missing ``keys`` of a script's command.
