@@ -145,7 +145,7 @@ class Faults:
         server = self._server
         self.refused_ports = ports
         if server.bus is not None and server.engine is not None and server.cluster is not None:
-            server.bus.refused_ports = ports
+            server.bus.dialer.refused_ports = ports
             for node in list(server.cluster.nodes.values()):
                 if node.bus_port in ports and not node.is_myself:
                     server.engine.kill_links(node.node_id, outbound=True, inbound=True)
@@ -254,7 +254,7 @@ class Faults:
             server.reactor.acceptor.listen(listener.resume(server.settings.tcp_backlog))
         self._listeners.clear()
         if server.bus is not None:
-            server.bus.refused_ports = frozenset()
+            server.bus.dialer.refused_ports = frozenset()
         if self.pretends_to_load:
             server.loader.pretend(is_loading=False)
             server.aof_adapter.data_set_is_settled()  # A full sync may have stopped the file.

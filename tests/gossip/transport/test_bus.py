@@ -298,7 +298,7 @@ class TestReconnectingToSuspectsOfALargeCluster:
     async def test_refusals_are_reported_without_a_task_for_each(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.delattr("cluster.gossip.transport.dialer.Dialer.dial")
+        monkeypatch.delattr("cluster.gossip.transport.dialer.Dialer._dial")
         async with running(tmp_path) as bench:
             links = [link_to_refusing_suspect(bench) for _ in range(3)]
 

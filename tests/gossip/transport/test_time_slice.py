@@ -87,7 +87,7 @@ async def test_broadcast_is_spread_over_time_slices_except_at_shutdown_and_frees
 async def test_opening_many_links_is_spread_over_several_event_loop_iterations(tmp_path: Path) -> None:
     async with running(tmp_path) as bench:
         count = 4 * NEW_LINKS_PER_ROUND
-        bench.bus.refused_ports = frozenset({bench.port})
+        bench.bus.dialer.refused_ports = frozenset({bench.port})
         bench.say(*[OpenLink(bench.engine.outbound(), "127.0.0.1", bench.port) for _ in range(count)])
 
         while (before := len(bench.engine.of("failed"))) < count:
