@@ -378,7 +378,7 @@ def client_durable(client: Session, argv: list[bytes]) -> bytes:
     """Choose whether this client's replies wait for a majority of the shard, with ``durable-writes on-request``."""
     is_on = _is_on(argv[2])
     if is_on:
-        client.server.shard.check_promise()
+        client.server.shard.check_client_durable()
     client.set_durable(is_on)
     return OK
 

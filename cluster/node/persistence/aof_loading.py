@@ -112,7 +112,7 @@ class AofLoader:
                 return
             loaded_before += self._directory.size(file.name)
             self._progress.loaded_bytes = loaded_before
-        server.shard.file_loaded(ends_with_saved_position=self._logged.ends_with_saved_position)
+        server.shard.aof_loaded(ends_with_saved_position=self._logged.ends_with_saved_position)
         elapsed = max(clock.monotonic_s() - began, 1e-6)
         megabytes = loaded_before / (1024 * 1024)
         server.log.notice(

@@ -224,9 +224,9 @@ def test_a_durable_member_skips_a_missing_database(loader: ServerHarness, monkey
 def test_any_write_after_a_saved_position_outdates_it(
     loader: ServerHarness, last: tuple[str | int, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    file_loaded = Mock()
-    monkeypatch.setattr(type(loader.server.shard), "file_loaded", file_loaded)
+    aof_loaded = Mock()
+    monkeypatch.setattr(type(loader.server.shard), "aof_loaded", aof_loaded)
 
     load(loader, encode("REPLCONF", "GETACK", "*") + encode(*last), truncated=False)
 
-    file_loaded.assert_called_once_with(ends_with_saved_position=last[0] == "REPLCONF")
+    aof_loaded.assert_called_once_with(ends_with_saved_position=last[0] == "REPLCONF")

@@ -75,7 +75,7 @@ class _Collection:
     def __init__(self, client: Session, request: ShardRequest, finish: Finish) -> None:
         assert client.server.cluster is not None
         self._client, self._server, self._state = client, client.server, client.server.cluster
-        needs_commit = client.server.shard.has_promised(client)
+        needs_commit = client.server.shard.is_durable_client(client)
         self._request = msgspec.structs.replace(request, needs_commit=needs_commit)
         self._is_purge = request.argv[0] == PURGE
         self._finish = finish
