@@ -43,12 +43,14 @@ def suspect_entries(ctx: Context, peer: Node) -> tuple[GossipEntry, ...]:
 def _suspects(ctx: Context) -> Suspects:
     """Return the entries about suspects. They are rebuilt after a change, and every second for their times."""
     state, known = ctx.state, ctx.suspects
-    version = (state.suspicions, state.routing_version, ctx.now_ms // 1000)
-    if known is None or known.version != version or list(map(_flags_of, known.nodes)) != known.flags:
-        nodes = [node for node in state.watched if node.is_pfail or (node.is_fail and not node.has_address)]
-        entries = {node: entry_about(ctx, node) for node in nodes}
-        pfail = tuple([entries[node] for node in nodes if node.is_pfail and not node.in_handshake])
-        known = ctx.suspects = Suspects(version, nodes, [node.flags for node in nodes], tuple(entries.values()), pfail)
+    second = ctx.now_ms // 1000
+    version = (state.suspicions, state.routing_version, second)
+    if known is not None and known.version == version and list(map(_flags_of, known.nodes)) == known.flags:
+        return known
+    nodes = [node for node in state.watched if node.is_pfail or (node.is_fail and not node.has_address)]
+    entries = {node: entry_about(ctx, node) for node in nodes}
+    pfail = tuple([entries[node] for node in nodes if node.is_pfail and not node.in_handshake])
+    known = ctx.suspects = Suspects(version, nodes, [node.flags for node in nodes], tuple(entries.values()), pfail)
     return known
 
 
@@ -62,8 +64,8 @@ def random_entries(ctx: Context) -> tuple[GossipEntry, ...]:
         # Neighbours in the table travel together. So one random number serves all entries, and each node is still as
         # likely as any other.
         first = ctx.rng.randrange(len(nodes))
-        for index in range(first - len(nodes), first):
-            node = nodes[index]
+        for step in range(len(nodes)):
+            node = nodes[(first + step) % len(nodes)]
             if int.__and__(node.flags, _NOT_GOSSIPED) or (node.link is None and node.slot_count == 0):
                 continue
             if not node.has_address and not node.is_fail:

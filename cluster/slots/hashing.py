@@ -1,15 +1,11 @@
 """Computes the hash slot of a key: CRC16 of the key, or of its hash tag, modulo 16384.
 
-This is the only code that assigns keys to slots. It is also used without cluster mode, because the keyspace stores keys
-by slot.
+The slot is also used without cluster mode, because the keyspace stores keys by slot.
 
-0 <= slot < SLOT_COUNT. Every byte string has a slot.
+The CRC is CRC16-XMODEM (polynomial 0x1021, initial value 0). Every command needs it, so cluster/base/native/ computes
+it: with ``binascii.crc_hqx`` in the Python build, and in C otherwise, where other loops call it directly.
 
 See the Redis Cluster specification, "Key distribution model" and "Hash tags" (keyHashSlot in cluster.c, crc16.c).
-
-The CRC is CRC16-XMODEM (polynomial 0x1021, initial value 0). The computation is in cluster/base/native/, because every
-command needs it: ``binascii.crc_hqx`` in the Python build, and C in the compiled one. The tests compare it with crcmod
-and with a bit-by-bit version.
 """
 
 from typing import Final

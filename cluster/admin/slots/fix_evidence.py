@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Sequence
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call_text, info_field
 from cluster.admin.nodes.durable_shards import rules_of
-from cluster.admin.nodes.node_table import NodeRow, ownership
+from cluster.admin.nodes.node_table import NodeRow, Ownership, ownership
 from cluster.admin.nodes.view import PLAIN_PORT_FIELD, ClusterNode, ClusterView, read_myself, read_tables
 from cluster.admin.slots.fix_plan import Node
 from cluster.admin.slots.slot_costs import count_keys
@@ -17,13 +17,16 @@ def read_evidence(context: Context, view: ClusterView, slots: Collection[int]) -
     """Return the state of every node that any node knows, with the keys of ``slots``."""
     tables = read_tables(context, view.nodes)
     keys = {node: count_keys(node, sorted(slots)) for node in context.console.track("Counting keys", view.masters)}
-    # Nodes that agree share one map of the slots, which takes half a megabyte.
-    distinct = {ownership(rows): rows for rows in tables.values()}
-    owners = {claims: {slot: row.node_id for row in rows for slot in row.slots} for claims, rows in distinct.items()}
-    nodes = [_answering(node, rows, owners[ownership(rows)], keys.get(node, {})) for node, rows in tables.items()]
+    owners: dict[Ownership, dict[int, str]] = {}  # Nodes that agree share one map, which takes half a megabyte.
+    nodes = []
+    for node, rows in tables.items():
+        if (claims := ownership(rows)) not in owners:
+            owners[claims] = {slot: row.node_id for row in rows for slot in row.slots}
+        nodes.append(_answering(node, rows, owners[claims], keys.get(node, {})))
     answering = {node.node_id for node in view.nodes}
     absent = [row for rows in tables.values() for row in rows if row.node_id not in answering]
-    newest = {row.node_id: row for row in sorted(absent, key=lambda row: (row.config_epoch, row.is_replica))}
+    absent.sort(key=lambda row: (row.config_epoch, row.is_replica))
+    newest = {row.node_id: row for row in absent}  # The last row about each node wins.
     return nodes + [_absent(row) for row in newest.values()]
 
 

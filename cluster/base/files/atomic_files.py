@@ -33,7 +33,7 @@ DATA_DIRECTORY_MODE: Final = 0o770
 """Other local users could otherwise read the data without a password. The umask decides what the group may do."""
 _PRIVATE: Final = 0o600
 
-Step = Literal["open", "write", "flush", "fsync", "close", "rename", "fsync folder"]
+Step = Literal["open", "write", "flush", "fsync", "close", "rename", "fsync directory"]
 
 
 def sync_directory(directory: str) -> None:
@@ -156,7 +156,7 @@ class Replacement:
         except BaseException:
             self._abandon()
             raise
-        self.step = "fsync folder"
+        self.step = "fsync directory"
         sync_directory(os.path.dirname(self._path))
 
     def _finish(self) -> None:

@@ -48,7 +48,7 @@ _DOING: Final[Mapping[Step, str]] = {
     "open": "Opening temp",
     "fsync": "Syncing",
     "rename": "Renaming",
-    "fsync folder": "Syncing the directory of the",
+    "fsync directory": "Syncing the directory of the",
 }
 """The beginning of the log line about a failed step of ACL SAVE."""
 

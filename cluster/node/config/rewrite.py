@@ -129,7 +129,7 @@ def replace_file(path: str, content: bytes, lock: FileLock | None = None, *, may
             until_renamed.enter_context(lock.moving_to(temporary))
             file.write(content)
     except OSError as failure:
-        if replacement.step == "fsync folder" or not (may_overwrite and may_write_in_place(failure)):
+        if replacement.step == "fsync directory" or not (may_overwrite and may_write_in_place(failure)):
             raise
         with lock.exclusive(path):
             try:

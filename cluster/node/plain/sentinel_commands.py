@@ -57,13 +57,13 @@ def with_sentinel(read_records: Callable[[str], list[Any]], compat_mode: str) ->
 
     So the users of Sentinels carry over. SENTINEL is in no category, so ACL LIST names it only where a rule does.
     """
-    recorded = [record for name in COMPAT_MODES for record in sentinel_records(name) if record[0] == "sentinel"]
-    names = sorted({subrecord[0] for record in recorded for subrecord in record[9]})
-
-    def record_of(name: str, subrecords: list[Any]) -> list[Any]:
-        return [name, -2, [], 0, 0, 0, [], [], [], subrecords]
-
-    return [*read_records(compat_mode), record_of("sentinel", [record_of(name, []) for name in names])]
+    names: set[str] = set()
+    for mode in COMPAT_MODES:
+        for name, *_, subrecords in sentinel_records(mode):
+            if name == "sentinel":
+                names.update(subname for subname, *_ in subrecords)
+    fields = [-2, [], 0, 0, 0, [], [], []]  # An arity, and no flags, key range, categories, tips or key specs.
+    return [*read_records(compat_mode), ["sentinel", *fields, [[name, *fields, []] for name in sorted(names)]]]
 
 
 def _new_command(name: str, arity: int, handler: Handler | None) -> Command:

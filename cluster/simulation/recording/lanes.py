@@ -42,18 +42,19 @@ class Lanes:
         self.promoted_ms: dict[str, int] = {}
         """The last time at which each replica has become a master."""
         self._roles: dict[str, str] = {}
-        self._signs: dict[Host, tuple[object, ...]] = {}
+        self._process_states: dict[Host, tuple[object, ...]] = {}
 
     def has_changed(self, host: Host) -> bool:
         """Return whether a process has begun, ended, frozen or thawed since the last look."""
-        return host.incarnation > 0 and self._signs.get(host) != _signs_of(host)
+        return host.incarnation > 0 and self._process_states.get(host) != _process_state(host)
 
     def sample_node(self, host: Host, now_ms: int) -> bool:
         """Note the present state of a machine. Return whether it is new."""
-        self._signs[host] = _signs_of(host)
+        self._process_states[host] = _process_state(host)
         name, state, bands = host.name, _state_of(host), self.bands[host.name]
-        if is_new := not bands or bands[-1][1] != state:
-            now_ms = max(now_ms, bands[-1][0]) if bands else now_ms
+        since_ms, last_state = bands[-1] if bands else (now_ms, None)
+        if is_new := state != last_state:
+            now_ms = max(now_ms, since_ms)
             bands.append((now_ms, state))
             if isinstance(host, Node) or (len(bands) > 1 and not isinstance(host, Cli)):
                 self._events.append(Event(TraceKind.CHANGE, now_ms, name, str(state)))
@@ -67,7 +68,7 @@ class Lanes:
         return is_new
 
 
-def _signs_of(host: Host) -> tuple[object, ...]:
+def _process_state(host: Host) -> tuple[object, ...]:
     return host.incarnation, host.is_running, host.is_stopped, host.is_powered
 
 
@@ -91,7 +92,8 @@ def _state_of_sentinel(sentinel: Sentinel) -> State:
         return State("sentinel")
     epoch = f"epoch {sentinel.sentinel_engine.state.current_epoch}"
     watched = sentinel.world.node_at(sentinel.watched.address.ip)  # In a failover, clients get the successor earlier.
-    return State("sentinel", sentinel.master.name, epoch, note=f"considers {watched} down" * sentinel.watched.is_down)
+    note = f"considers {watched} down" if sentinel.watched.is_down else ""
+    return State("sentinel", sentinel.master.name, epoch, note=note)
 
 
 def _state_of_server(node: Node) -> State:
@@ -99,11 +101,14 @@ def _state_of_server(node: Node) -> State:
     epoch = slots = ""
     if node.in_cluster:
         myself = node.state.myself
-        epoch, slots = f"epoch {myself.config_epoch}" * node.is_master, _slots_text(myself.slot_bits)
+        slots = _slots_text(myself.slot_bits)
+        epoch = f"epoch {myself.config_epoch}" if node.is_master else ""
         if node.is_durable:
             epoch = ", ".join(filter(None, (f"term {node.shard.term}", epoch)))
-            notes += ["not elected"] * (node.is_master and not node.leads)
-        notes += ["CLUSTERDOWN"] * (node.state.health is not ClusterHealth.OK)
+            if node.is_master and not node.leads:
+                notes.append("not elected")
+        if node.state.health is not ClusterHealth.OK:
+            notes.append("CLUSTERDOWN")
         for job in node.migrations.engine.jobs.values():
             notes.append(f"{'export' if job.entry.is_export else 'import'}: {job.state.name.lower().replace('_', ' ')}")
     master = "" if node.is_master or node.master is node else node.master.name

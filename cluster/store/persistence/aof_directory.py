@@ -152,12 +152,12 @@ class AofDirectory:
                     failed = f"Fail to fsync the temp AOF file {temporary}"
                 case "rename":
                     failed = f"Error trying to rename the temporary AOF manifest file {temporary} into {final}"
-                case "fsync folder":
+                case "fsync directory":
                     failed = f"Fail to fsync AOF directory {self.path(final)}"
                 case _:
                     failed = f"Error trying to write the temporary AOF manifest file {temporary}"
             self._log("warning", f"{failed}: {failure.strerror}")
-            if replacement.step != "fsync folder":
+            if replacement.step != "fsync directory":
                 return False
             # The new manifest is in use nevertheless. Returning False would make the caller remove files that it lists.
             self._on_failed_sync(failure.errno or errno.EIO)

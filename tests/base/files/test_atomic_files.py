@@ -33,7 +33,7 @@ def test_content_then_name_then_directory_reach_the_disk(path: Path, monkeypatch
     fsync, rename = os.fsync, os.rename
 
     def noted_fsync(descriptor: int) -> None:
-        order.append("fsync folder" if is_directory(descriptor) else f"fsync {os.fstat(descriptor).st_size}")
+        order.append("fsync directory" if is_directory(descriptor) else f"fsync {os.fstat(descriptor).st_size}")
         fsync(descriptor)
 
     def noted_rename(source: str, target: str) -> None:
@@ -43,7 +43,7 @@ def test_content_then_name_then_directory_reach_the_disk(path: Path, monkeypatch
     monkeypatch.setattr(os, "fsync", noted_fsync)
     monkeypatch.setattr(os, "rename", noted_rename)
     _replace(path)
-    assert order == ["fsync 3", "rename", "fsync folder"]
+    assert order == ["fsync 3", "rename", "fsync directory"]
     assert path.read_bytes() == b"new"
 
 
