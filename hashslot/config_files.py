@@ -7,6 +7,7 @@ cluster/store/acl/file.py, and a test compares them. It judges nothing: a mistak
 from __future__ import annotations
 
 import codecs
+import contextlib
 import glob
 import os
 from collections.abc import Iterable, Iterator
@@ -18,14 +19,20 @@ from hashslot.directives import Directives, as_argument, collect, split_line, va
 _INCLUDE_DEPTH_MAX: Final = 32
 _INCLUDES_MAX: Final = 1000
 _FILE_BYTES_MAX: Final = 64 << 20
+_WIDE_MARKS: Final = {
+    codecs.BOM_UTF32_LE: "utf-32",  # Before the mark of UTF-16, with which it begins.
+    codecs.BOM_UTF32_BE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
 
 
 def normalized_text(content: bytes) -> bytes:
-    """Return a file's text without a byte-order mark, as UTF-8 if it is UTF-16, and with LF."""
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        text = content.decode("utf-16", "replace").encode()
-    else:
-        text = content.removeprefix(codecs.BOM_UTF8)
+    """Return a file's text without a byte-order mark, as UTF-8 if the mark names another encoding, and with LF."""
+    text = content.removeprefix(codecs.BOM_UTF8)
+    if encoding := next((name for mark, name in _WIDE_MARKS.items() if content.startswith(mark)), None):
+        with contextlib.suppress(UnicodeError):
+            text = content.decode(encoding).encode()
     return text if b"\n" in text else text.replace(b"\r", b"\n")
 
 

@@ -34,9 +34,9 @@ def test_a_line_has_the_same_words_as_in_a_node(line: bytes) -> None:
     assert split_inline(as_argument(os.fsdecode(line)).encode()) == [line]
 
 
-@given(st.sampled_from(["utf-8", "utf-16-le", "utf-16-be"]), TEXTS)
+@given(st.sampled_from(["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"]), TEXTS)
 def test_a_file_has_the_same_text_as_in_a_node(encoding: str, text: bytes) -> None:
-    for content in (text, codecs.BOM_UTF8 + text, f"\ufeff{text.decode('latin-1')}".encode(encoding)):
+    for content in (text, codecs.BOM_UTF8 + text, f"\ufeff#{text.decode('latin-1')}".encode(encoding)):
         assert normalized_text(content) == text_files.normalized_text(content)
 
 

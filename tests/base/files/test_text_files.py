@@ -15,6 +15,7 @@ WAYS = {
     "utf-8": lambda text: codecs.BOM_UTF8 + text.encode(),
     "utf-16-le": lambda text: codecs.BOM_UTF16_LE + text.encode("utf-16-le"),
     "utf-16-be": lambda text: codecs.BOM_UTF16_BE + text.encode("utf-16-be"),
+    "utf-32": lambda text: text.encode("utf-32"),
 }
 NODE = "a" * 40 + " 127.0.0.1:7000@17000 myself,master - 0 0 1 connected 0-5\r\nvars currentEpoch 1 lastVoteEpoch 0\r\n"
 
@@ -42,5 +43,5 @@ def test_text_without_a_mark_stays_as_it_is() -> None:
 
 
 def test_truncated_utf_16_is_refused() -> None:
-    with pytest.raises(OSError, match="UTF-16 text is truncated"):
+    with pytest.raises(OSError, match="text is truncated"):
         normalized_text("requirepass secret".encode("utf-16")[:-1])
