@@ -7,9 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from cluster.base.errors import ConfigError
 from cluster.base.files.text_files import normalized_text
+from cluster.base.settings import Settings
 from cluster.gossip.nodes_conf.file import NodesConfFile
 from cluster.node.config import file as config_file
+from cluster.store.persistence.aof_directory import AofDirectory
+from tests.support.sessions import ServerHarness
 
 WAYS = {
     "utf-8": lambda text: codecs.BOM_UTF8 + text.encode(),
@@ -30,6 +34,14 @@ def test_a_marked_text_reads_like_a_clean_one(way: str, tmp_path: Path) -> None:
     loaded = NodesConfFile(save("nodes.conf", NODE)).load(0)
     assert loaded is not None
     assert loaded.state.myself.port == 7000
+    with ServerHarness(aclfile=save("users.acl", "user alice on\r\n")) as bench:
+        assert bench.connect().ask("ACL", "LOAD") == b"+OK\r\n"
+        assert bench.server.acl.find(b"alice") is not None
+    (tmp_path / "appendonlydir").mkdir()
+    save("appendonlydir/appendonly.aof.manifest", "file a.1.base.rdb seq 1 type b\r\n")
+    directory = AofDirectory(Settings(dir=str(tmp_path), appendonly=True), print, print)
+    directory.load()
+    assert directory.manifest.base is not None
 
 
 def test_lines_that_end_with_cr_alone_are_lines() -> None:
@@ -42,6 +54,13 @@ def test_text_without_a_mark_stays_as_it_is() -> None:
         assert normalized_text(text) == text
 
 
-def test_truncated_utf_16_is_refused() -> None:
+def test_truncated_utf_16_is_refused(tmp_path: Path) -> None:
+    path = tmp_path / "file"
+    path.write_bytes("user alice on >secret".encode("utf-16")[:-1])
+
     with pytest.raises(OSError, match="text is truncated"):
-        normalized_text("requirepass secret".encode("utf-16")[:-1])
+        config_file.read(str(path))
+    with pytest.raises(ConfigError, match="text is truncated"):
+        NodesConfFile(str(path)).load(0)
+    with ServerHarness(aclfile=str(path)) as bench:
+        assert b"text is truncated" in bench.connect().ask("ACL", "LOAD")
