@@ -21,3 +21,8 @@ def quote(value: bytes) -> bytes:
 def needs_quotes(value: bytes) -> bool:
     """Return True if ``value`` has unprintable characters or would not survive ``split_inline`` (``sdsneedsrepr``)."""
     return b" " in value or bool(value.translate(None, _PLAIN))
+
+
+def c_string(word: bytes) -> bytes:
+    """Return the part of a word that C's string functions see: up to the first NUL byte."""
+    return word.partition(b"\0")[0] if b"\0" in word else word

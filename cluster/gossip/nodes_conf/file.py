@@ -18,7 +18,7 @@ import os
 import weakref
 from typing import Final
 
-from cluster.base.errors import ConfigError
+from cluster.base.errors import ConfigError, reason_of
 from cluster.base.files.atomic_files import (
     may_write_in_place,
     remove_quietly,
@@ -105,7 +105,7 @@ class NodesConfFile:
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise ConfigError(f"Loading the cluster node config from {self.name}: {error.strerror}") from error
+            raise ConfigError(f"Loading the cluster node config from {self.name}: {reason_of(error)}") from error
         if text.rstrip("\0").endswith("\n"):
             text = text.rstrip("\0")  # A power cut can keep the old content with the length of the new one.
         return parse(text, now_ms) if content else None

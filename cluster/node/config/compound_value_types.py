@@ -12,7 +12,7 @@ from typing import Any, Final
 from cluster.base.errors import ConfigError
 from cluster.base.net.hosts import MEMBERS_MAX, parse_member
 from cluster.base.resp.parser import split_inline
-from cluster.base.resp.quoting import quote
+from cluster.base.resp.quoting import c_string, quote
 from cluster.base.settings import (
     EVENT_CLASSES,
     NOTIFY_ALL,
@@ -29,7 +29,6 @@ from cluster.base.settings import (
 from cluster.node.config.value_types import (
     RewriteLine,
     ValueType,
-    c_text,
     lenient_integer,
     memory_bytes,
     memory_text,
@@ -54,7 +53,7 @@ class SavePoints(ValueType):
     label = "pairs of seconds and changes"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> list[SavePoint]:
-        if len(arguments) == 1 and not c_text(arguments[0]):
+        if len(arguments) == 1 and not c_string(arguments[0]):
             return []
         numbers = [lenient_integer(argument) for argument in arguments]
         points = []
@@ -96,7 +95,7 @@ class OutputBufferLimits(ValueType):
             raise ConfigError("Wrong number of arguments in buffer limit configuration.")
         limits = dict(current)
         for start in range(0, len(arguments), 4):
-            client_class = decode_text(c_text(arguments[start]).lower())
+            client_class = decode_text(c_string(arguments[start]).lower())
             if client_class == "slave":
                 client_class = "replica"
             if client_class not in limits:
@@ -163,7 +162,7 @@ class EventClasses(ValueType):
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> int:
         mask = 0
-        for letter in c_text(arguments[0]).decode("latin-1"):
+        for letter in c_string(arguments[0]).decode("latin-1"):
             if letter not in _EVENT_LETTERS:
                 raise ConfigError("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")
             mask |= _EVENT_LETTERS[letter]
@@ -198,7 +197,7 @@ class Addresses(ValueType):
             raise ConfigError("Too many bind addresses specified.")
         if len(arguments) == 1 and not arguments[0]:
             return []
-        return [decode_text(c_text(argument)) for argument in arguments]
+        return [decode_text(c_string(argument)) for argument in arguments]
 
     def show(self, value: list[str]) -> bytes:
         return encode_text(" ".join(value))
@@ -245,8 +244,8 @@ class Master(ValueType):
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> MasterAddress | None:
         if len(arguments) != 2:
             raise ConfigError(WRONG_NUMBER)
-        host = c_text(arguments[0])
-        if host.lower() == b"no" and c_text(arguments[1]).lower() == b"one":
+        host = c_string(arguments[0])
+        if host.lower() == b"no" and c_string(arguments[1]).lower() == b"one":
             return None
         port = lenient_integer(arguments[1])
         if port is None or not 0 <= signed(port, 32) <= 65535:
@@ -317,7 +316,7 @@ class Directory(ValueType):
     label = "path"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> str:
-        return decode_text(c_text(arguments[0]))
+        return decode_text(c_string(arguments[0]))
 
     def show(self, value: str) -> bytes:
         return encode_text(value)

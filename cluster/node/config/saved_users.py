@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from cluster.base.resp.quoting import quote
+from cluster.base.resp.quoting import c_string, quote
 from cluster.base.settings import Settings, encode_text
 from cluster.node.config.hidden_passwords import shown_rule
 from cluster.node.config.user_lines import DELETED, Source
 from cluster.store.acl.access import DEFAULT_NAME, AccessControl
 from cluster.store.acl.errors import DefinitionError, RuleError
 from cluster.store.acl.file import configuration_line
-from cluster.store.acl.selectors import c_string, has_blanks
+from cluster.store.acl.selectors import has_blanks
 from cluster.store.acl.users import User, merge_selectors
 
 if TYPE_CHECKING:

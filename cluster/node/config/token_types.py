@@ -11,10 +11,10 @@ from typing import Any, Final
 from cluster.base.errors import ConfigError, reason_of
 from cluster.base.files.text_files import normalized_text
 from cluster.base.machine import MACHINE
-from cluster.base.resp.quoting import quote
+from cluster.base.resp.quoting import c_string, quote
 from cluster.base.settings import NO_TOKEN, TOKENS_MAX, Settings, TokenFile, decode_text, encode_text
 from cluster.node.config.hidden_passwords import HIDDEN
-from cluster.node.config.value_types import RewriteLine, ValueType, c_text
+from cluster.node.config.value_types import RewriteLine, ValueType
 
 TOKEN_BYTES_MIN: Final = 16
 """An attacker who records a handshake can guess tokens offline, so a short token gives no protection."""
@@ -60,7 +60,7 @@ class TokenPath(ValueType):
     label = "path"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> TokenFile | None:
-        path = decode_text(c_text(arguments[0]))
+        path = decode_text(c_string(arguments[0]))
         if not path:
             return None
         try:

@@ -21,7 +21,7 @@ import attrs
 from cluster.base.compat.table import CompatModes
 from cluster.base.errors import ConfigError
 from cluster.base.resp.parser import parse_length
-from cluster.base.resp.quoting import quote
+from cluster.base.resp.quoting import c_string, quote
 from cluster.base.settings import Settings, decode_text, encode_text
 
 INT_MAX: Final = 2**31 - 1
@@ -47,17 +47,12 @@ RewriteLine = tuple[bytes, bool]
 """A line for the file, and whether to write it even if there is no old line to replace."""
 
 
-def c_text(value: bytes) -> bytes:
-    """Return the part of an argument that C's string functions see: up to the first NUL byte."""
-    return value.split(b"\0", 1)[0]
-
-
 def lenient_integer(text: bytes, base: int = 10) -> int | None:
     """Parse an integer as ``strtoll`` does, clamped to 64 bits. Empty text is 0; text after the number gives None."""
-    body = c_text(text).lstrip(b" \t\n\v\f\r")
+    body = c_string(text).lstrip(b" \t\n\v\f\r")
     if not body:
         # Nothing converted: strtoll leaves its end pointer at the start, which is the end only of an empty text.
-        return 0 if not c_text(text) else None
+        return 0 if not c_string(text) else None
     sign = -1 if body.startswith(b"-") else 1
     digits = body[1:] if body[:1] in (b"-", b"+") else body
     if not digits or not all(48 <= digit < 48 + base for digit in digits):
@@ -69,7 +64,7 @@ def lenient_integer(text: bytes, base: int = 10) -> int | None:
 
 def memory_bytes(text: bytes) -> int | None:
     """Parse digits and a unit as an unsigned 64-bit number of bytes, as ``memtoull`` does; None for any other text."""
-    text = c_text(text)
+    text = c_string(text)
     unit = text.lstrip(b"0123456789")
     digits = text[: len(text) - len(unit)]
     factor = _MEMORY_UNITS.get(unit.lower())
@@ -131,7 +126,7 @@ class Switch(ValueType):
     label = "yes, no"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> bool:
-        word = c_text(arguments[0]).lower()
+        word = c_string(arguments[0]).lower()
         if word not in (b"yes", b"no"):
             raise ConfigError("argument must be 'yes' or 'no'")
         return word == b"yes"
@@ -238,7 +233,7 @@ class Choice(ValueType):
         return ", ".join(self.words)
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> str:
-        given = decode_text(c_text(arguments[0]).lower())
+        given = decode_text(c_string(arguments[0]).lower())
         word = next((word for word in self.words if word.lower() == given), None)
         if word is None:
             raise ConfigError(f"argument(s) must be one of the following: {', '.join(self.words)}")
@@ -264,7 +259,7 @@ class Choices(ValueType):
         return ", ".join(self.words)
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> tuple[str, ...]:
-        chosen = {decode_text(c_text(argument).lower()) for argument in arguments}
+        chosen = {decode_text(c_string(argument).lower()) for argument in arguments}
         if not chosen or not chosen.issubset(self.words):
             raise ConfigError(f"argument(s) must be one of the following: {', '.join(self.redis_words)}")
         value = tuple(word for word in self.words[1:] if word in chosen)
@@ -317,7 +312,7 @@ class Text(ValueType):
     label = "text"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> str:
-        value = decode_text(arguments[0] if self.binary else c_text(arguments[0]))
+        value = decode_text(arguments[0] if self.binary else c_string(arguments[0]))
         self.check(value, settings)
         return value
 

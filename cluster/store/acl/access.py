@@ -11,12 +11,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
+from cluster.base.resp.quoting import c_string
 from cluster.base.settings import Settings
 from cluster.store.acl.catalog import Catalog
 from cluster.store.acl.checks import Checker, Denial, KeyFinder, PrefixFinder, every_key
 from cluster.store.acl.errors import DefinitionError, RuleError
 from cluster.store.acl.log import AccessLog
-from cluster.store.acl.selectors import READ, c_string
+from cluster.store.acl.selectors import READ
 from cluster.store.acl.users import User, merge_selectors
 
 if TYPE_CHECKING:

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Final, final
 
 import attrs
 
+from cluster.base.resp.quoting import c_string
 from cluster.store.acl.databases import used_databases
-from cluster.store.acl.selectors import READ, WRITE, Selector, c_string
+from cluster.store.acl.selectors import READ, WRITE, Selector
 from cluster.store.acl.users import User
 
 if TYPE_CHECKING:

@@ -10,11 +10,11 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.base.resp.quoting import quote
+from cluster.base.resp.quoting import c_string, quote
 from cluster.store.acl.access import AccessControl
 from cluster.store.acl.describe import describe_user, rules_by_selector
 from cluster.store.acl.errors import DefinitionError, RuleError, UnknownCommandError
-from cluster.store.acl.selectors import c_string, has_blanks
+from cluster.store.acl.selectors import has_blanks
 from cluster.store.acl.users import User, merge_selectors
 
 _REFUSED: Final = b"WARNING: ACL errors detected, no change to the previously active ACL rules was performed"

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from typing import Final, final
 
 from cluster.base.native.patterns import MATCHES_ANY
+from cluster.base.resp.quoting import c_string
 from cluster.store.acl import errors
 from cluster.store.acl.catalog import ALL_COMMANDS, NO_COMMANDS, Catalog, CatalogCommand
 from cluster.store.acl.databases import parse_databases
@@ -330,11 +331,6 @@ _PREFIXES: Final[dict[bytes, Callable[[Selector, bytes], None]]] = {
     b"+": Selector._allow,
     b"-": Selector._forbid,
 }
-
-
-def c_string(word: bytes) -> bytes:
-    """Return the word up to its first NUL byte, as C reads it."""
-    return word.split(b"\0", 1)[0] if b"\0" in word else word
 
 
 def has_blanks(name: bytes) -> bool:

@@ -11,11 +11,12 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from cluster.base.resp.parser import split_inline
+from cluster.base.resp.quoting import c_string
 from cluster.store.acl import errors
 from cluster.store.acl.catalog import Catalog
 from cluster.store.acl.errors import DefinitionError, RuleError
 from cluster.store.acl.passwords import hash_password, is_salted, matches
-from cluster.store.acl.selectors import Selector, c_string
+from cluster.store.acl.selectors import Selector
 
 _HASH_LENGTH: Final = 64
 _HEX: Final = frozenset(b"0123456789abcdef")

@@ -21,8 +21,9 @@ import attrs
 
 from cluster.base.compat.wording import reworded
 from cluster.base.resp.integers import atoi
-from cluster.base.resp.quoting import quote
+from cluster.base.resp.quoting import c_string, quote
 from cluster.base.settings import Settings
+from cluster.store.keyspace.strings import parse_int64
 from cluster.store.scripting.conversion import ScriptFailure
 
 BREAKPOINTS_MAX: Final = 64
@@ -34,7 +35,6 @@ _BUFFER_BYTES_MAX: Final = 1 << 20
 _SHOWN_ARGUMENTS: Final = 10
 _CONTEXT_LINES: Final = 5
 _WHOLE: Final = 1_000_000
-_INT64_MAX: Final = (1 << 63) - 1
 
 _TRIMMED: Final = b"<hint> The above reply was trimmed. Use 'maxlen 0' to disable trimming."
 _PROTOCOL_ERROR: Final = b"protocol error"
@@ -196,7 +196,7 @@ class DebugSession:
             if argv is None:
                 return self._client_has_left()
             self._must_answer = True
-            verb = _text(argv[0]).lower()
+            verb = c_string(argv[0]).lower()
             if verb in _RESUMING:
                 self._steps = verb in _STEPPING
                 self._must_answer = False
@@ -224,7 +224,7 @@ class DebugSession:
     # Commands -----------------------------------------------------------------------------------------------------
 
     def _next_command(self) -> list[bytes] | None:
-        """Return the words of the next command; None if the client has disconnected. Raises _Broken."""
+        """Return the words of the next command; None if the client has disconnected. Raises _ProtocolError."""
         while True:
             argv = _parse(self._buffer)
             if argv is not None:
@@ -243,7 +243,7 @@ class DebugSession:
             code = b" ".join(argv[1:])
             return b"eval", b"return " + code, code
         if verb in (b"p", b"print"):
-            return (b"print", _text(argv[1])) if len(argv) == 2 else (b"print_all",)
+            return (b"print", c_string(argv[1])) if len(argv) == 2 else (b"print_all",)
         if verb in (b"t", b"trace"):
             return (b"trace",)
         if verb in (b"a", b"abort"):
@@ -286,9 +286,9 @@ class DebugSession:
                 self._log_line(line)
             return
         for word in argv[1:]:
-            number = _exact_integer(word)
+            number = parse_int64(word)
             if number is None:
-                self.log(b"Invalid argument:'%b'" % _text(word))
+                self.log(b"Invalid argument:'%b'" % c_string(word))
             elif number == 0:
                 self._breakpoints.clear()
                 self.log(b"All breakpoints removed.")
@@ -354,7 +354,7 @@ class DebugSession:
 
     def _log_line(self, number: int) -> None:
         is_there = 0 < number <= len(self._lines)
-        text = _text(self._lines[number - 1]) if is_there else b"<out of range source code line>"
+        text = c_string(self._lines[number - 1]) if is_there else b"<out of range source code line>"
         mark = b"->" if number == self._current_line else b"  "
         self.log(b"%b%b%-3d %b" % (mark, b"#" if number in self._breakpoints else b" ", number, text))
 
@@ -415,22 +415,8 @@ _HANDLERS: Final[dict[bytes, Callable[[DebugSession, Sequence[bytes]], None]]] =
 # Parsing ----------------------------------------------------------------------------------------------------------
 
 
-def _text(word: bytes) -> bytes:
-    """Return the text up to its first NUL byte, as C reads it."""
-    return word.split(b"\0", 1)[0]
-
-
-def _exact_integer(word: bytes) -> int | None:
-    """Parse a 64-bit integer without any other characters (string2l); None if it is invalid."""
-    try:
-        number = int(word)
-    except ValueError:
-        return None
-    return number if b"%d" % number == word and -_INT64_MAX - 1 <= number <= _INT64_MAX else None
-
-
 def _parse(data: bytes) -> list[bytes] | None:
-    """Parse the first command; return its words, or None if it is incomplete. Raises _Broken.
+    """Parse the first command; return its words, or None if it is incomplete. Raises _ProtocolError.
 
     This is not the parser for requests. The debugger skips bytes before the array, reads an invalid size as 0, and has
     one text for all errors.

@@ -9,9 +9,10 @@ from hypothesis import strategies as st
 
 from cluster.base.errors import ConfigError
 from cluster.base.resp.parser import split_inline
+from cluster.base.resp.quoting import c_string
 from cluster.base.settings import MasterAddress, OutputBufferLimit, SavePoint, Settings, encode_text
 from cluster.node.config.directives import BY_NAME, LATER_NAMES, TABLE, Directive
-from cluster.node.config.value_types import c_text, lenient_integer, memory_bytes, memory_text, signed
+from cluster.node.config.value_types import lenient_integer, memory_bytes, memory_text, signed
 from tests.node.config.config_support import quiet_config
 
 GB = 1 << 30
@@ -284,7 +285,7 @@ def test_lenient_integers(text: bytes, value: int | None) -> None:
 def test_c_integers() -> None:
     assert signed(2**64 - 1) == -1
     assert signed(2**31, 32) == -(2**31)
-    assert c_text(b"a\0b") == b"a"
+    assert c_string(b"a\0b") == b"a"
 
 
 @given(st.sampled_from(TABLE), st.lists(st.binary(max_size=40), min_size=1, max_size=5))
