@@ -20,8 +20,8 @@ from cluster.store.persistence.child import ChildKind, ChildReporter, fork_child
 from cluster.store.persistence.slot_snapshot import SlotSnapshotRequest, UnfitValue, write_slots
 from cluster.store.persistence.snapshot import delay_save
 
-FRAME_BYTES: Final = 128 * 1024
-"""The size from which the child ends a frame."""
+FRAME_BYTES: Final = 192 * 1024
+"""The size from which the child ends a frame. With its last chunk, a frame still fits into one read."""
 READ_BYTES: Final = 256 * 1024
 BUFFER_BYTES: Final = 1024 * 1024
 """How far the child may write ahead while its parent serves clients. The system may allow less."""
