@@ -10,7 +10,7 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, TypeAlias
 
 PROGRAM = "redis-cluster-cli"
 CERTIFICATE_DAYS = 14
@@ -28,17 +28,40 @@ TLS_VALUES = {
 """The options for TLS that take a value, with the value's name and the help. They are those of redis-cli."""
 
 
-class Command(NamedTuple):
-    """The syntax and the help of one command. ``cluster.admin.commands`` has the function that runs it."""
+_AddOptions: TypeAlias = Callable[[argparse.ArgumentParser], object]
 
-    synopsis: str
-    summary: str
-    at_least: int = 1
-    at_most: int | None = None
-    add_options: Callable[[argparse.ArgumentParser], None] = lambda _parser: None
-    example: str = ""
-    more: str = ""
-    is_local: bool = False  # It is about servers that ``up`` started on this machine.
+
+class Command:
+    """The syntax and the help of one command. ``cluster.admin.commands`` has the function that runs it.
+
+    The synopsis tells how many words it takes, unless ``at_least`` is given.
+    """
+
+    def __init__(
+        self,
+        synopsis: str,
+        summary: str,
+        example: str,
+        *options: _AddOptions,
+        more: str = "",
+        at_least: int = 0,
+        has_json: bool = True,
+        is_local: bool = False,
+    ) -> None:
+        self.synopsis, self.summary, self.example, self.more = synopsis, summary, example, more
+        self.is_local = is_local  # It is about servers that ``up`` started on this machine.
+        self._options, self._has_json = options, has_json
+        words = ["host", "[port]"] if synopsis == _CONTACT else synopsis.split()
+        self.at_least = at_least or sum(word[0].isalpha() for word in words)
+        self.at_most = None if "..." in synopsis else len(words)
+
+    def add_options(self, parser: argparse.ArgumentParser) -> None:
+        """Add the command's own options. For ``--json``, its operation passes the result to ``Console.result``."""
+        for add in self._options:
+            add(parser)
+        if self._has_json:
+            text = "print the result as JSON; other output goes to stderr"
+            parser.add_argument("--json", action="store_true", help=text)
 
     def takes(self, count: int) -> bool:
         """Return whether the command accepts this number of arguments."""
@@ -96,25 +119,14 @@ def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
     return parser
 
 
-def json_option(parser: argparse.ArgumentParser) -> None:
-    """Add ``--json``. The operation passes its result to ``Console.result``."""
-    parser.add_argument("--json", action="store_true", help="print the result as JSON; other output goes to stderr")
-
-
 def _create_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--replicas", type=int, default=0, metavar="N", help="replicas per master (default 0)")
-    json_option(parser)
 
 
 def _owners_option(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--search-multiple-owners", action="store_true", help="also look for slots that have keys on several masters"
     )
-
-
-def _check_options(parser: argparse.ArgumentParser) -> None:
-    _owners_option(parser)
-    json_option(parser)
 
 
 def _key_options(
@@ -131,7 +143,6 @@ def _move_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--key-by-key", action="store_true", help="use MIGRATE instead of atomic slot migration")
     parser.add_argument("--use-atomic-slot-migration", action="store_true", help=argparse.SUPPRESS)  # The default.
     _key_options(parser)
-    json_option(parser)
 
 
 def _fix_options(parser: argparse.ArgumentParser) -> None:
@@ -143,7 +154,6 @@ def _fix_options(parser: argparse.ArgumentParser) -> None:
         help="reassign the slots of unreachable masters, losing their keys",
     )
     _key_options(parser, replace_help="no effect: fix always keeps the value that clients see")
-    json_option(parser)
 
 
 def _reshard_options(parser: argparse.ArgumentParser) -> None:
@@ -180,7 +190,6 @@ def _del_node_options(parser: argparse.ArgumentParser) -> None:
 
 def _switchover_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--spread", action="store_true", help="even out the masters over zones, or else over hosts")
-    json_option(parser)
 
 
 def _shrink_options(parser: argparse.ArgumentParser) -> None:
@@ -198,13 +207,11 @@ def _add_node_options(parser: argparse.ArgumentParser) -> None:
         "--master-id", "--primary-id", metavar="NODE", help="add it as a replica of this master: id or host:port"
     )
     parser.add_argument("--primaries-id", dest="master_id", help=argparse.SUPPRESS)  # As in valkey-cli's help.
-    json_option(parser)
 
 
 def _doctor_options(parser: argparse.ArgumentParser) -> None:
     text = f"fail if a certificate expires within N days (default {CERTIFICATE_DAYS})"
     parser.add_argument("--certificate-days", type=int, default=CERTIFICATE_DAYS, metavar="N", help=text)
-    json_option(parser)
 
 
 def _backup_options(parser: argparse.ArgumentParser) -> None:
@@ -212,12 +219,10 @@ def _backup_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--allow-shrink", action="store_true", help="let --keep delete backups with far more keys")
     parser.add_argument("--pause", type=int, metavar="MS", help="maximum write pause (default 80)")
     parser.add_argument("--no-users", action="store_true", help="do not save users")
-    json_option(parser)
 
 
 def _history_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--failovers", action="store_true", help="list only the failovers")
-    json_option(parser)
 
 
 def _monitor_options(parser: argparse.ArgumentParser) -> None:
@@ -231,12 +236,10 @@ def _hotkeys_options(parser: argparse.ArgumentParser) -> None:
     add("--count", type=int, default=10, metavar="N", help="keys to list, at most 64 (default 10)")
     add("--by", choices=("cpu", "net"), default="cpu", help="rank by CPU time or network bytes (default cpu)")
     add("--replace", action="store_true", help="discard the results of an earlier, stopped tracking")
-    json_option(parser)
 
 
 def _ranking_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--count", type=int, default=10, metavar="N", help="rows to list, at most 1000 (default 10)")
-    json_option(parser)
 
 
 def _shutdown_options(parser: argparse.ArgumentParser) -> None:
@@ -244,7 +247,6 @@ def _shutdown_options(parser: argparse.ArgumentParser) -> None:
         "--wait", type=int, default=60, metavar="SECONDS", help="time to wait for migrations and replicas (default 60)"
     )
     parser.add_argument("--allow-unsaved", action="store_true", help="stop even if settings or users are unsaved")
-    json_option(parser)
 
 
 def _rolling_restart_options(parser: argparse.ArgumentParser) -> None:
@@ -253,20 +255,17 @@ def _rolling_restart_options(parser: argparse.ArgumentParser) -> None:
     add("--resume", metavar="STATE", help="continue the run that has printed this value")
     add("--wait", type=int, default=600, metavar="SECONDS", help="time for a node to return and sync (default 600)")
     add("--allow-unsaved", action="store_true", help="restart even if that undoes changes to settings or users")
-    json_option(parser)
 
 
 def _hand_over_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--allow-differences", action="store_true", help="accept other users and settings, and too little memory"
     )
-    json_option(parser)
 
 
 def _copy_config_options(parser: argparse.ArgumentParser) -> None:
     for flag, what in (("--setting", "directive"), ("--acl-user", "user"), ("--library", "function library")):
         parser.add_argument(flag, action="append", default=[], metavar="NAME", help=f"a {what} to copy; repeatable")
-    json_option(parser)
 
 
 def _restore_options(parser: argparse.ArgumentParser) -> None:
@@ -286,7 +285,6 @@ def _restore_options(parser: argparse.ArgumentParser) -> None:
     users = parser.add_mutually_exclusive_group()
     users.add_argument("--users", action="store_true", help="create the users that the target lacks, even deleted ones")
     users.add_argument("--no-users", action="store_true", help="do not create users")
-    json_option(parser)
 
 
 def _import_options(parser: argparse.ArgumentParser) -> None:
@@ -300,13 +298,11 @@ def _import_options(parser: argparse.ArgumentParser) -> None:
     add("--all-databases", action="store_true", help="import every database of a single server under its number")
     add("--no-functions", action="store_true", help="do not import function libraries")
     add("--timeout", type=int, default=60_000, metavar="MS", help="timeout for each reply (default 60000)")
-    json_option(parser)
 
 
 def _call_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--only-masters", "--only-primaries", action="store_true", help="skip replicas")
     parser.add_argument("--only-replicas", action="store_true", help="skip masters")
-    json_option(parser)
 
 
 def _watch_options(parser: argparse.ArgumentParser) -> None:
@@ -363,7 +359,7 @@ def _set_options(parser: argparse.ArgumentParser) -> None:
     parser.set_defaults(no_auth_warning=True)
 
 
-def _option(flag: str, text: str, **details: Any) -> Callable[[argparse.ArgumentParser], object]:
+def _option(flag: str, text: str, **details: Any) -> _AddOptions:
     return lambda parser: parser.add_argument(flag, help=text, **details)
 
 
@@ -384,83 +380,53 @@ _NEXT = (
 )
 
 
-def _local(
-    synopsis: str, summary: str, example: str, *options: Callable[[argparse.ArgumentParser], object], more: str = ""
-) -> Command:
-    """Describe a command for servers on this machine. The synopsis tells how many words it takes."""
-
-    def add_options(parser: argparse.ArgumentParser) -> None:
-        for add in options if _free_port_option in options else (*options, _local_options):
-            add(parser)
-
-    words = synopsis.split()
-    at_least, at_most = sum(word[0].isalpha() for word in words), None if "..." in words else len(words)
-    details: dict[str, Any] = {"add_options": add_options, "example": example, "more": more, "is_local": True}
-    return Command(synopsis, summary, at_least=at_least, at_most=at_most, **details)
+def _local(synopsis: str, summary: str, example: str, *options: _AddOptions, more: str = "") -> Command:
+    """Describe a command for servers on this machine."""
+    options = options if _free_port_option in options else (*options, _local_options)
+    return Command(synopsis, summary, example, *options, more=more, has_json=False, is_local=True)
 
 
 COMMANDS: dict[str, Command] = {
     "create": Command(
         "host1:port1 ... hostN:portN",
         "create a cluster from empty nodes",
-        at_least=2,
-        add_options=_create_options,
-        example="create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003 127.0.0.1:7004 "
-        "127.0.0.1:7005",
+        "create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003 127.0.0.1:7004 127.0.0.1:7005",
+        _create_options,
         more="The nodes must run in cluster mode, have no keys or slots, and know only each other. A cluster needs\n"
         "three masters, except that with --replicas 2 or more, one or two are enough and their shards get\n"
         "durable-writes yes. Where possible, replicas are placed on different hosts from their masters.",
     ),
     "check": Command(
-        _CONTACT,
-        "check that every slot is covered and all nodes agree",
-        at_most=2,
-        add_options=_check_options,
-        example="check 127.0.0.1:7000",
+        _CONTACT, "check that every slot is covered and all nodes agree", "check 127.0.0.1:7000", _owners_option
     ),
-    "info": Command(
-        _CONTACT,
-        "show keys, slots and replicas of every master",
-        at_most=2,
-        add_options=json_option,
-        example="info 127.0.0.1:7000",
-    ),
+    "info": Command(_CONTACT, "show keys, slots and replicas of every master", "info 127.0.0.1:7000"),
     "watch": Command(
         _CONTACT,
         "show slots, nodes, load and failovers live",
-        at_most=2,
-        add_options=_watch_options,
-        example="watch 127.0.0.1:7000",
+        "watch 127.0.0.1:7000",
+        _watch_options,
+        has_json=False,
         more="Also accepts a Sentinel's address. Needs Textual, and prints the command that installs it.",
     ),
     "reshard": Command(
         _CONTACT,
         "move slots between masters while clients write",
-        at_most=2,
-        add_options=_reshard_options,
-        example="reshard 127.0.0.1:7000 --from all --to 127.0.0.1:7001 --slots 1000 --yes",
+        "reshard 127.0.0.1:7000 --from all --to 127.0.0.1:7001 --slots 1000 --yes",
+        _reshard_options,
         more="Prompts for missing options. Ctrl-C stops without leaving a slot open, and prints how to resume.",
     ),
     "rebalance": Command(
         _CONTACT,
         "give every master its share of the slots",
-        at_most=2,
-        add_options=_rebalance_options,
-        example="rebalance 127.0.0.1:7000 --use-empty-masters",
+        "rebalance 127.0.0.1:7000 --use-empty-masters",
+        _rebalance_options,
     ),
-    "fix": Command(
-        _CONTACT,
-        "repair open and uncovered slots",
-        at_most=2,
-        add_options=_fix_options,
-        example="fix 127.0.0.1:7000",
-    ),
+    "fix": Command(_CONTACT, "repair open and uncovered slots", "fix 127.0.0.1:7000", _fix_options),
     "doctor": Command(
         _CONTACT,
         "diagnose problems on every node and suggest fixes",
-        at_most=2,
-        add_options=_doctor_options,
-        example="doctor 127.0.0.1:7000",
+        "doctor 127.0.0.1:7000",
+        _doctor_options,
         more="In addition to what check finds, this reports masters without replicas, replicas that lag or share\n"
         "their master's host, suspected nodes, clients that hold much memory, settings that a restart would undo,\n"
         "and differences in settings, member lists, users, functions and versions.\n"
@@ -469,152 +435,125 @@ COMMANDS: dict[str, Command] = {
     "config": Command(
         "get host:port pattern ... | set host:port name value ...",
         "show settings of all nodes, or change and save them",
+        "config set 127.0.0.1:7000 maxmemory 4gb maxmemory-policy allkeys-lru",
         at_least=2,
-        add_options=json_option,
-        example="config set 127.0.0.1:7000 maxmemory 4gb maxmemory-policy allkeys-lru",
         more="If a node refuses a value, the others get their former values back. Passwords are never shown.",
     ),
     "copy-config": Command(
         "source_host:port target_host:port ...",
         "copy settings, users or functions to other nodes",
-        at_least=2,
-        add_options=_copy_config_options,
-        example="copy-config 127.0.0.1:7000 127.0.0.1:7006 --acl-user app",
+        "copy-config 127.0.0.1:7000 127.0.0.1:7006 --acl-user app",
+        _copy_config_options,
         more="The targets save the changes to their files. Passwords are never shown.",
     ),
     "rolling-restart": Command(
         _CONTACT,
         "restart one node at a time, without losing a write or changing roles",
-        at_most=2,
-        add_options=_rolling_restart_options,
-        example="""rolling-restart 10.0.0.1:7000 --command 'ssh "$HOST" systemctl restart "hashslot@$PORT"'""",
+        """rolling-restart 10.0.0.1:7000 --command 'ssh "$HOST" systemctl restart "hashslot@$PORT"'""",
+        _rolling_restart_options,
         more="The command finds its node in the environment variables HOST, PORT, NODE_ID and NODE_HOSTNAME.",
     ),
     "shutdown": Command(
         _CONTACT,
         "stop all nodes, preserving their roles and data",
-        at_most=2,
-        add_options=_shutdown_options,
-        example="shutdown 127.0.0.1:7000 --yes",
+        "shutdown 127.0.0.1:7000 --yes",
+        _shutdown_options,
         more="Starting the nodes again restores the same cluster. If any node does not respond, cannot save or\n"
         "refuses the command, none is stopped.",
     ),
     "backup": Command(
         "host:port DIR",
         "take a point-in-time backup of the whole cluster",
-        at_least=2,
-        at_most=2,
-        add_options=_backup_options,
-        example="backup 127.0.0.1:7000 backup-1",
+        "backup 127.0.0.1:7000 backup-1",
+        _backup_options,
         more="Atomically creates a directory with an RDB file for each shard, the functions, the users and a\n"
         "manifest. Also works with a standalone server.",
     ),
     "history": Command(
         _CONTACT,
         "list failovers and their causes, slot migrations and membership changes",
-        at_most=2,
-        add_options=_history_options,
-        example="history 127.0.0.1:7000 --failovers",
+        "history 127.0.0.1:7000 --failovers",
+        _history_options,
         more="Merges the recent events of all nodes that respond. Redis and Valkey nodes do not record events.",
     ),
     "monitor": Command(
         _CONTACT,
         "print the messages on the cluster bus as they are sent",
-        at_most=2,
-        add_options=_monitor_options,
-        example="monitor 127.0.0.1:7000 --heartbeats",
+        "monitor 127.0.0.1:7000 --heartbeats",
+        _monitor_options,
+        has_json=False,
         more="Shows suspicions, elections and slot claims of all nodes, and continues when a node dies.",
     ),
     "hotkeys": Command(
         _CONTACT,
         "sample all masters, and list the hottest keys with slot and node",
-        at_most=2,
-        add_options=_hotkeys_options,
-        example="hotkeys 127.0.0.1:7000 --duration 10 --by net",
+        "hotkeys 127.0.0.1:7000 --duration 10 --by net",
+        _hotkeys_options,
         more="A master that lacks HOTKEYS, or is already tracking keys, is skipped, and the exit status is 1.",
     ),
     "bigkeys": Command(
         _CONTACT,
         "scan all masters, and list the largest keys with slot and node",
-        at_most=2,
-        add_options=_ranking_options,
-        example="bigkeys 127.0.0.1:7000 --count 20",
+        "bigkeys 127.0.0.1:7000 --count 20",
+        _ranking_options,
         more="Sizes are the estimates of MEMORY USAGE. A scan can miss the keys of a slot that moves meanwhile.",
     ),
     "slowlog": Command(
         _CONTACT,
         "merge the slow logs of all nodes, slowest first",
-        at_most=2,
-        add_options=_ranking_options,
-        example="slowlog 127.0.0.1:7000 --count 20",
+        "slowlog 127.0.0.1:7000 --count 20",
+        _ranking_options,
         more="Each node logs its last slowlog-max-len commands that took longer than slowlog-log-slower-than.\n"
         "The table shortens a command to 100 characters, and --json has all that the node has logged.",
     ),
     "lost-writes": Command(
         "host:port [file ...]",
         "list lost writes, and inspect safety snapshots",
-        add_options=json_option,
-        example="lost-writes 127.0.0.1:7000",
+        "lost-writes 127.0.0.1:7000",
         more="After a network partition, a former master saves the writes that its successor lacks in its data\n"
         "directory. Files on this machine are found automatically; copy others here and pass their names. The\n"
         "command also compares safety snapshots with the cluster, and prints the restore command that recovers\n"
         "their keys.",
     ),
-    "meet": Command(
-        "host:port new_host:new_port ...",
-        "join nodes to a cluster",
-        at_least=2,
-        add_options=json_option,
-        example="meet 127.0.0.1:7000 127.0.0.1:7006",
-    ),
+    "meet": Command("host:port new_host:new_port ...", "join nodes to a cluster", "meet 127.0.0.1:7000 127.0.0.1:7006"),
     "replicate": Command(
         "host:port master",
         "make a node the replica of a master (id or host:port)",
-        at_least=2,
-        at_most=2,
-        add_options=json_option,
-        example="replicate 127.0.0.1:7006 127.0.0.1:7000",
+        "replicate 127.0.0.1:7006 127.0.0.1:7000",
     ),
     "add-node": Command(
         "new_host:new_port host:port",
         "add an empty node to a cluster, as master or replica",
-        at_least=2,
-        at_most=2,
-        add_options=_add_node_options,
-        example="add-node 127.0.0.1:7006 127.0.0.1:7000 --slave",
+        "add-node 127.0.0.1:7006 127.0.0.1:7000 --slave",
+        _add_node_options,
     ),
     "del-node": Command(
         "host:port node",
         "remove a node without slots (id or host:port)",
-        at_least=2,
-        at_most=2,
-        add_options=_del_node_options,
-        example="del-node 127.0.0.1:7000 127.0.0.1:7006",
+        "del-node 127.0.0.1:7000 127.0.0.1:7006",
+        _del_node_options,
     ),
     "switchover": Command(
         "host:port [node]",
         "promote a replica, or a master's best replica, without losing a write",
-        at_most=2,
-        add_options=_switchover_options,
-        example="switchover 127.0.0.1:7003",
+        "switchover 127.0.0.1:7003",
+        _switchover_options,
         more="It acts on the node at host:port, unless you name another one by its id or address.\n"
         "With --spread, it shows a plan for all shards, asks, and then promotes one replica at a time.",
     ),
     "shrink": Command(
         "host:port member ...",
         "remove masters or replicas, and regroup the remaining nodes into shards",
-        at_least=2,
-        add_options=_shrink_options,
-        example="shrink node-0:6379 node-6 node-7",
+        "shrink node-0:6379 node-6 node-7",
+        _shrink_options,
         more="Identify a member by its cluster-members entry, its host, the first label of that host, or host:port.\n"
         "Afterwards, stop the removed nodes and shorten the list. If interrupted, run the command again.",
     ),
     "hand-over": Command(
         "host:port new_host:new_port ...",
         "replace the nodes of a cluster without downtime",
-        at_least=2,
-        add_options=_hand_over_options,
-        example="hand-over 127.0.0.1:7000 127.0.0.1:7001=127.0.0.1:8001",
+        "hand-over 127.0.0.1:7000 127.0.0.1:7001=127.0.0.1:8001",
+        _hand_over_options,
         more="Migrates a cluster between Hashslot and Redis or Valkey, to a new version, or to new machines. Pass as\n"
         "many new nodes as the cluster has, or old=new for each node to replace. The new nodes must be empty\n"
         "and run in cluster mode. The old ones redirect clients until you stop them.",
@@ -622,8 +561,9 @@ COMMANDS: dict[str, Command] = {
     "restore": Command(
         "host:port DIR | FILE ...",
         "load a backup or RDB files into a cluster or a single server",
-        add_options=_restore_options,
-        example="restore 127.0.0.1:7000 backups/monday",
+        "restore 127.0.0.1:7000 backups/monday",
+        _restore_options,
+        at_least=1,
         more="The target can have any number of shards. Files, types and memory are checked before the first write.\n"
         "A target that has other keys needs --missing, --slots, --match or --replace, the last of which asks\n"
         "for confirmation on a terminal. If interrupted, run the command again.\n"
@@ -632,25 +572,19 @@ COMMANDS: dict[str, Command] = {
     "import": Command(
         _CONTACT,
         "copy the keys of another server or cluster here",
-        at_most=2,
-        add_options=_import_options,
-        example="import 127.0.0.1:7000 --from 127.0.0.1:6379",
+        "import 127.0.0.1:7000 --from 127.0.0.1:6379",
+        _import_options,
         more="The source keeps its keys, unlike with redis-cli.",
     ),
     "set-timeout": Command(
-        "host:port milliseconds",
-        "set cluster-node-timeout on every node",
-        at_least=2,
-        at_most=2,
-        add_options=json_option,
-        example="set-timeout 127.0.0.1:7000 5000",
+        "host:port milliseconds", "set cluster-node-timeout on every node", "set-timeout 127.0.0.1:7000 5000"
     ),
     "call": Command(
         "host:port command arg ...",
         "send a command to every node",
+        "call --only-masters 127.0.0.1:7000 CONFIG GET maxmemory",
+        _call_options,
         at_least=2,
-        add_options=_call_options,
-        example="call --only-masters 127.0.0.1:7000 CONFIG GET maxmemory",
         more="Within the command, a word such as --x is an option, and is refused if it is unknown. To send it, put\n"
         "-- before the command. Words such as -1 and -c are sent, but after --cluster call, all options of\n"
         "redis-cli are options. Before call, -x appends standard input, and -X TAG puts it in the place of TAG.",
