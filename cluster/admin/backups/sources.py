@@ -22,6 +22,7 @@ from cluster.admin.connection import (
     Link,
     call,
     call_text,
+    exchange,
     info_fields,
     raise_error,
     read_info,
@@ -229,8 +230,7 @@ def open_source(context: Context, link: Link, node_id: str = "") -> Source:
     """Return the source for the master behind a new connection."""
     assert isinstance(link, Connection)
     info = info_fields(call_text(link, "INFO", timeout_s=ANSWER_TIMEOUT_S))
-    link.send("REPLCONF", "BACKUP", "SUPPORTED")
-    reply = link.receive(ANSWER_TIMEOUT_S)
+    reply = exchange(link, "REPLCONF", "BACKUP", "SUPPORTED", timeout_s=ANSWER_TIMEOUT_S)
     if isinstance(reply, ErrorReply) and "Unrecognized REPLCONF option" in str(reply):
         replica_link = context.connect(link.address, node_id)  # A load balancer may choose another node.
         assert isinstance(replica_link, Connection)

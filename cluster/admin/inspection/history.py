@@ -13,7 +13,7 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import ErrorReply, read_info
+from cluster.admin.connection import exchange, is_error, read_info
 from cluster.admin.console import Console
 from cluster.admin.errors import AdminError
 from cluster.admin.inspection.history_merge import EventReport, merge, parse_event_report
@@ -72,11 +72,10 @@ def show_history(context: Context, contact: Address, *, only_failovers: bool) ->
 def _ask(node: ClusterNode) -> EventReport | Gap:
     party, asked_ms = Party(node.node_id, str(node.address)), clock.system_unix_ms()
     try:
-        node.link.send("CLUSTER", "EVENTS")
-        reply = node.link.receive()
+        reply = exchange(node.link, "CLUSTER", "EVENTS")
         if event_report := parse_event_report(party, reply, asked_ms, clock.system_unix_ms()):
             return event_report
-        if isinstance(reply, ErrorReply) and str(reply).startswith("NOPERM"):
+        if is_error(reply, "NOPERM"):
             return Gap(
                 party, "does not show its events to a user without CLUSTER NODES and CLIENT LIST", is_refusal=True
             )

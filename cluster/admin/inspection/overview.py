@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import ErrorReply, Reply
+from cluster.admin.connection import ErrorReply, Reply, exchange
 from cluster.admin.errors import NodeError
 from cluster.admin.nodes.databases import sum_over_databases
 from cluster.admin.nodes.view import ClusterNode, ClusterView
@@ -82,8 +82,7 @@ def call_everywhere(
         if not is_wanted(node):
             continue
         try:
-            node.link.send(*command)
-            reply = node.link.receive(_CALL_TIMEOUT_S)
+            reply = exchange(node.link, *command, timeout_s=_CALL_TIMEOUT_S)
         except NodeError as error:
             console.line(f"{node.address}: Failed!")
             console.left_out("node", str(node.address), str(error))

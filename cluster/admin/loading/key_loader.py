@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Generic, TypeAlias, TypeVar
 
 from cluster.admin.address import Address
-from cluster.admin.connection import ErrorReply, Reply, call
+from cluster.admin.connection import ErrorReply, Reply, call, exchange
 from cluster.admin.errors import AdminError, Refused, ReplyError
 from cluster.admin.loading.key_router import Command, KeyRouter, Request, Work
 from cluster.admin.loading.payloads import (
@@ -195,10 +195,8 @@ class KeyLoader:
         command = ("FLUSHALL", "SYNC") if everything else ("DEL", _unused_key().decode())
         for address in self.router.masters:
             with contextlib.closing(self.router.new_link(address)) as link:
-                link.send("MULTI")
-                if link.receive() == b"OK":
-                    link.send(*command)
-                    _require_accepted(address, command[0], link.receive())
+                if exchange(link, "MULTI") == b"OK":
+                    _require_accepted(address, command[0], exchange(link, *command))
 
     def _try_value(self, body: bytes, key: bytes) -> Reply:
         """Send a value whose time has passed. A server decodes such a value, and stores nothing."""

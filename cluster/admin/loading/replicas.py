@@ -10,6 +10,7 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
+from cluster.admin.connection import exchange
 from cluster.admin.errors import NodeError
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.nodes.node_config import followers
@@ -54,9 +55,7 @@ def _open_router(context: Context, contact: Address) -> KeyRouter:
 
 def _master_hosts(router: KeyRouter) -> list[str]:
     """Return the host of a plain port's master. The contact may be a replica or a proxy that passes clients on."""
-    link = router.link(router.contact)
-    link.send("SENTINEL", "MASTERS")
-    match link.receive():
+    match exchange(router.link(router.contact), "SENTINEL", "MASTERS"):
         case [[b"name", _, b"ip", bytes(host), *_]] if host:
             return [host.decode("utf-8", "replace")]
     return []

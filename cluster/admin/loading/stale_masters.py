@@ -18,7 +18,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from cluster.admin.address import Address, parse_address, parse_port
-from cluster.admin.connection import call_optional, info_fields, read_info
+from cluster.admin.connection import call_optional, exchange, info_fields, read_info
 from cluster.admin.errors import ConnectionLost, NodeError, Refused
 from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.node_config import followers, read_setting
@@ -120,8 +120,7 @@ class StaleMasterCheck:
         """Return the master that a Sentinel announces. Raises Refused."""
         target = self._router.contact
         with contextlib.closing(self._router.new_link(target)) as link, contextlib.suppress(ConnectionLost):
-            link.send("SUBSCRIBE", _HELLO_CHANNEL)
-            if isinstance(link.receive(), list):
+            if isinstance(exchange(link, "SUBSCRIBE", _HELLO_CHANNEL), list):
                 match link.receive(_HELLO_TIMEOUT_S):
                     case [b"message", _, bytes(hello)] if hello.count(b",") == 7:
                         host, port_text = hello.decode("utf-8", "replace").split(",")[5:7]
@@ -154,8 +153,7 @@ class StaleMasterCheck:
         """Return the addresses at which subscribers such as Sentinels reach the target, and the one it announces."""
         router = self._router
         link = router.link(router.contact)
-        link.send("CLIENT", "LIST", "TYPE", "pubsub")
-        clients = link.receive()
+        clients = exchange(link, "CLIENT", "LIST", "TYPE", "pubsub")
         texts = re.findall(r" laddr=(\S+)", clients.decode("utf-8", "replace")) if isinstance(clients, bytes) else []
         if host := read_setting(link, "replica-announce-ip"):
             port = parse_port(read_setting(link, "replica-announce-port") or "") or router.contact_info.get("tcp_port")

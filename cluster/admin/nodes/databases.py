@@ -9,7 +9,7 @@ import contextlib
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
-from cluster.admin.connection import Argument, Link, call, call_int, call_text
+from cluster.admin.connection import Argument, Link, call, call_int, call_text, exchange
 from cluster.admin.errors import AdminError, Refused, ReplyError, UnexpectedReply
 from cluster.admin.nodes.view import ClusterNode
 
@@ -29,8 +29,7 @@ def total_keys(info: Mapping[str, str]) -> int:
 def database_count(node: ClusterNode) -> int:
     """Return cluster-databases of a node; 0 if the node refuses CONFIG."""
     if node.database_count is None:
-        node.link.send("CONFIG", "GET", "cluster-databases")
-        match node.link.receive():
+        match exchange(node.link, "CONFIG", "GET", "cluster-databases"):
             case []:
                 node.database_count = 1
             case [_, bytes(text)] if text.isdigit():

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import info_fields
+from cluster.admin.connection import exchange, info_fields
 from cluster.admin.nodes.view import ClusterView
 
 ADVICE: Final = "delete the keys that it cannot hold on its master, then start it without its data files"
@@ -26,8 +26,7 @@ def report(context: Context, view: ClusterView) -> list[str]:
     errors = []
     for node in view.nodes:
         if not node.is_master:
-            node.link.send("INFO", "replication")
-            reply = node.link.receive()
+            reply = exchange(node.link, "INFO", "replication")
             if isinstance(reply, bytes) and (failure := failure_of(info_fields(reply.decode("utf-8", "replace")))):
                 errors.append(f"[ERR] The replica {node.address} {failure}.")
                 context.console.error(errors[-1])

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, TypeAlias
 
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import ErrorReply, Link, Reply, call_optional, raise_error, read_info
+from cluster.admin.connection import ErrorReply, Link, call_optional, exchange, is_error, raise_error, read_info
 from cluster.admin.errors import Refused, ReplyError, is_temporary
 from cluster.admin.printable import printable_name
 
@@ -28,14 +28,6 @@ def by_name(commands: Iterable[list[bytes]]) -> Indexes:
     return {words[1]: words for words in commands if len(words) > 2 and words[0] in (b"FT.CREATE", b"FT.ALIASADD")}
 
 
-def _is_forbidden(reply: Reply) -> bool:
-    return isinstance(reply, ErrorReply) and str(reply).startswith("NOPERM")
-
-
-def _is_unknown(reply: Reply) -> bool:
-    return isinstance(reply, ErrorReply) and str(reply).startswith("ERR unknown command")
-
-
 def read_indexes(link: Link) -> Indexes:
     """Return all indexes and aliases of a node. Raises HiddenIndexes, or ReplyError if the node does not tell them."""
     if isinstance(commands := call_optional(link, "FT._DEFINITIONS"), list):
@@ -44,11 +36,11 @@ def read_indexes(link: Link) -> Indexes:
     # INFO counts all indexes, even if FT._LIST is renamed, or leaves out those that the user may not read.
     names = reply if isinstance(reply, list) else []
     count = read_info(link, "search").get(_COUNT_FIELD, "")
-    is_forbidden = _is_forbidden(commands) or _is_forbidden(reply)
+    is_forbidden = is_error(commands, "NOPERM") or is_error(reply, "NOPERM")
     if count.isdecimal():
         is_complete = int(count) <= len(names)
     else:
-        is_complete = not is_forbidden and (isinstance(reply, list) or _is_unknown(reply))
+        is_complete = not is_forbidden and (isinstance(reply, list) or is_error(reply, "ERR unknown command"))
     if not is_complete:
         if not is_forbidden:
             raise_error(link, reply)
@@ -61,8 +53,8 @@ def passes_indexes_on(link: Link) -> bool:
 
     A server looks a command up before it checks permissions or its own state, so these errors show that it has search.
     """
-    link.send("FT._DEFINITIONS")
-    return isinstance(reply := link.receive(), list) or _is_forbidden(reply) or is_temporary(str(reply))
+    reply = exchange(link, "FT._DEFINITIONS")
+    return isinstance(reply, list) or is_error(reply, "NOPERM") or is_temporary(str(reply))
 
 
 def build_percent(info: Mapping[str, str]) -> int | None:
@@ -89,7 +81,5 @@ def create_indexes(context: Context, link: Link, wanted: Indexes) -> Iterator[tu
                 yield printable_name(name), f"{link.address} has a different definition under this name, which is kept."
         elif not words:
             yield printable_name(name), "Its definition cannot be read. Send its FT.CREATE to the target."
-        else:
-            link.send(*words)
-            if isinstance(reply := link.receive(), ErrorReply):
-                yield printable_name(name), f"{link.address} refuses it: {reply}"
+        elif isinstance(reply := exchange(link, *words), ErrorReply):
+            yield printable_name(name), f"{link.address} refuses it: {reply}"
