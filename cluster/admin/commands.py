@@ -122,10 +122,10 @@ def run_check(context: Context, arguments: argparse.Namespace) -> bool:
 
 @_runs("info")
 def run_info(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.inspection.overview import show_keys
+    from cluster.admin.inspection.overview import show_info
 
     view = _load(context, arguments)
-    context.console.result({"masters": [summary.as_json() for summary in show_keys(context, view)]})
+    show_info(context, view)
     report_absent(context, view, replicas=False, given_up=False)
     return True
 

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-import attrs
-
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import ErrorReply, Reply, exchange
 from cluster.admin.errors import NodeError
@@ -22,51 +20,33 @@ from cluster.slots.hashing import SLOT_COUNT
 _CALL_TIMEOUT_S = 600.0
 
 
-@attrs.frozen
-class MasterSummary:
-    """The content of one line of ``info``."""
-
-    node: ClusterNode
-    key_count: int
-    slot_count: int
-    replica_count: int
-
-    def as_json(self) -> dict[str, object]:
-        counts = {"keys": self.key_count, "slots": self.slot_count, "replicas": self.replica_count}
-        return {"address": str(self.node.address), "id": self.node.node_id, **counts}
-
-
-def summarise(view: ClusterView) -> list[MasterSummary]:
-    """Ask every master for its number of keys."""
-    return [
-        MasterSummary(node, sum_over_databases(node, "DBSIZE"), len(node.slots), node.replica_count)
-        for node in view.masters
-    ]
-
-
-def show_keys(context: Context, view: ClusterView) -> list[MasterSummary]:
-    """Print and return the number of keys, slots and replicas of each master."""
-    summaries = summarise(view)
+def show_keys(context: Context, view: ClusterView) -> dict[ClusterNode, int]:
+    """Print the number of keys, slots and replicas of each master. Return the numbers of keys."""
+    counts = {node: sum_over_databases(node, "DBSIZE") for node in view.masters}
+    rows = {
+        node: (f"{node.address} ({node.node_id[:8]}...)", str(count), str(len(node.slots)))
+        for node, count in counts.items()
+    }
     # Only a terminal gets aligned columns. A pipe gets redis-cli's exact spacing.
-    width = _column_widths(summaries) if context.console.is_terminal else (0, 0, 0)
-    for summary in summaries:
-        name = f"{summary.node.address} ({summary.node.node_id[:8]}...)"
+    columns = zip(*rows.values(), strict=True)
+    width = [max(map(len, column)) for column in columns] if context.console.is_terminal else [0, 0, 0]
+    for node, (name, keys, slots) in rows.items():
         context.console.line(
-            f"{name:<{width[0]}} -> {summary.key_count:>{width[1]}} keys | "
-            f"{summary.slot_count:>{width[2]}} slots | {summary.replica_count} slaves."
+            f"{name:<{width[0]}} -> {keys:>{width[1]}} keys | {slots:>{width[2]}} slots | {node.replica_count} slaves."
         )
-    keys = sum(summary.key_count for summary in summaries)
-    context.console.ok(f"[OK] {keys} keys in {len(summaries)} masters.")
-    context.console.line(f"{keys / SLOT_COUNT:.2f} keys per slot on average.")
-    return summaries
+    total = sum(counts.values())
+    context.console.ok(f"[OK] {total} keys in {len(counts)} masters.")
+    context.console.line(f"{total / SLOT_COUNT:.2f} keys per slot on average.")
+    return counts
 
 
-def _column_widths(summaries: Sequence[MasterSummary]) -> tuple[int, int, int]:
-    return (
-        max(len(f"{summary.node.address} ({summary.node.node_id[:8]}...)") for summary in summaries),
-        max(len(str(summary.key_count)) for summary in summaries),
-        max(len(str(summary.slot_count)) for summary in summaries),
-    )
+def show_info(context: Context, view: ClusterView) -> None:
+    """Run the command ``info``."""
+    masters = []
+    for node, keys in show_keys(context, view).items():
+        counts = {"keys": keys, "slots": len(node.slots), "replicas": node.replica_count}
+        masters.append({"address": str(node.address), "id": node.node_id, **counts})
+    context.console.result({"masters": masters})
 
 
 def call_everywhere(
