@@ -20,20 +20,15 @@ class StopAtNextStep:
         self._console = console
         self._notice = f"Stopping after this {step}"
         self.is_requested = False
-        self._previous: object = None
-        self._is_installed = False
+        self._undo = contextlib.ExitStack()
 
     def __enter__(self) -> StopAtNextStep:
-        try:
-            self._previous = signal.signal(signal.SIGINT, self._on_signal)
-            self._is_installed = True
-        except ValueError:
-            pass  # Not the main thread. The program that runs the CLI there handles signals.
+        with contextlib.suppress(ValueError):  # Not the main thread. The program that runs the CLI handles signals.
+            self._undo.callback(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, self._on_signal))
         return self
 
     def __exit__(self, *_exception: object) -> None:
-        if self._is_installed:
-            signal.signal(signal.SIGINT, self._previous)  # type: ignore[arg-type]  # It was returned by signal().
+        self._undo.close()
 
     @contextlib.contextmanager
     def announcing(self, notice: str) -> Iterator[None]:

@@ -423,7 +423,7 @@ class LiveModel:
             for job in answer.jobs or ():
                 if job.state == "success" or job.name in had_ended or (job.is_open and job.name in were_open):
                     continue
-                slots = _slots(sum(last + 1 - first for first, last in job.slot_ranges))
+                slots = wording.counted(len(job.slots), "slot")
                 move = f"A migration of {slots} from {address} to {self._name(job.target_id, after)}"
                 if job.is_open:
                     yield Severity.NOTE, f"{move} is under way"
@@ -441,7 +441,7 @@ class LiveModel:
         )
         lost = sum(old is not None and new is None for old, new in zip(before.owners, after.owners, strict=True))
         if lost:
-            yield Event(now_ms, Severity.BAD, f"{_slots(lost)} without owner")
+            yield Event(now_ms, Severity.BAD, f"{wording.counted(lost, 'slot')} without owner")
         for (old, new), count in () if self._event_reports else moves.items():
             then = before.nodes.get(new)
             if then is not None and then.master_id == old:
@@ -454,7 +454,7 @@ class LiveModel:
                     self.events.pop()
             self._growing = (old, new, total)
             source, target = (self._name(node_id, before, after) for node_id in (old, new))
-            yield Event(now_ms, Severity.NOTE, f"{_slots(total)} moved from {source} to {target}")
+            yield Event(now_ms, Severity.NOTE, f"{wording.counted(total, 'slot')} moved from {source} to {target}")
 
     def _name(self, node_id: str, *pictures: ClusterSnapshot) -> str:
         return next((str(picture.nodes[node_id].address) for picture in pictures if node_id in picture.nodes), node_id)
@@ -488,7 +488,3 @@ def _follows_takeover(then: NodeState, now: NodeState, before: ClusterSnapshot) 
     """Return whether a replica only follows the new master of its own shard."""
     new_master = before.nodes.get(now.master_id or "")
     return then.master_id is not None and new_master is not None and new_master.master_id == then.master_id
-
-
-def _slots(count: int) -> str:
-    return f"{count} slot{'' if count == 1 else 's'}"

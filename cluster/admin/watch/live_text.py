@@ -6,6 +6,7 @@ No line is longer than the width asked for. A line is a list of (text, style); s
 from __future__ import annotations
 
 import itertools
+import textwrap
 import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeAlias
@@ -15,6 +16,7 @@ import attrs
 from cluster.admin.amounts import short_bytes, short_count
 from cluster.admin.slots.migration_jobs import Job, progress_text
 from cluster.admin.watch.live_model import ClusterSnapshot, Event, NodeState, Severity, Shard
+from cluster.extensions.history.wording import counted
 from cluster.slots.hashing import SLOT_COUNT
 
 Line: TypeAlias = list[tuple[str, str]]
@@ -40,13 +42,6 @@ def colour_of(node: NodeState) -> str:
     return COLOURS[node.colour % len(COLOURS)]
 
 
-# Numbers
-
-
-def _counted(count: int, noun: str) -> str:
-    return f"{count} {noun}{'' if count == 1 else 's'}"
-
-
 # The headline
 
 
@@ -64,15 +59,15 @@ def verdict(picture: ClusterSnapshot) -> tuple[str, str]:
         if not all(group.can_fail_over for group in picture.groups):
             return "too few Sentinels for a failover", YELLOW_BAR
     elif unowned := picture.owners.count(None):
-        return f"{_counted(unowned, 'slot')} without owner", RED_BAR
+        return f"{counted(unowned, 'slot')} without owner", RED_BAR
     elif unserved := sum(node.slot_count for node in picture.nodes.values() if not node.is_answering):
-        return f"{_counted(unserved, 'slot')} without a reachable master", RED_BAR
+        return f"{counted(unserved, 'slot')} without a reachable master", RED_BAR
     elif failed := sum(node.slot_count for node in picture.nodes.values() if node.is_failed):
-        return f"{_counted(failed, 'slot')} on a failed master", RED_BAR
+        return f"{counted(failed, 'slot')} on a failed master", RED_BAR
     if not picture.is_serving:
         return "not serving", RED_BAR
     if alone := picture.masters_without_replica():
-        return f"serving, {_counted(len(alone), 'master')} without replica", YELLOW_BAR
+        return f"serving, {counted(len(alone), 'master')} without replica", YELLOW_BAR
     return "serving", GOOD
 
 
@@ -81,18 +76,18 @@ def headline(picture: ClusterSnapshot, width: int) -> Line:
     state, style = verdict(picture)
     totals = picture.totals()
     answering = sum(node.is_answering for node in picture.nodes.values())
-    nodes = _counted(len(picture.nodes), "node")
+    nodes = counted(len(picture.nodes), "node")
     parts = [nodes if answering == len(picture.nodes) else f"{answering} of {nodes}"]
     if not any(node.is_locked for node in picture.masters()):
         limit = f" of {short_bytes(totals.memory_limit_bytes)}" if totals.memory_limit_bytes else ""
         parts += [
             f"{short_count(totals.requests_per_s)} requests/s",
-            _counted(totals.client_count, "client"),
+            counted(totals.client_count, "client"),
             short_bytes(totals.memory_bytes) + limit,
             f"{short_count(totals.key_count)} keys",
         ]
     state, rest = f" ● {state}", ""
-    for part in (*parts, _counted(len(picture.masters()), "master")):
+    for part in (*parts, counted(len(picture.masters()), "master")):
         if len(state + rest + part) + 3 > width:
             break
         rest += f" · {part}"
@@ -240,7 +235,7 @@ def _move_line(picture: ClusterSnapshot, job: Job, labels: dict[str, str], width
     source, target = (labels.get(node_id, node_id[:8]) for node_id in (job.source_id, job.target_id))
     has_gauge = job.keys_total >= 0 and width >= _NARROW_COLUMNS
     gauge = ("━" * int(job.share_done * 10)).ljust(10, "·") + " " if has_gauge else ""
-    head = f"» {_counted(len(job.slots), 'slot')} {source} → {target} {gauge}"
+    head = f"» {counted(len(job.slots), 'slot')} {source} → {target} {gauge}"
     return [(head, colour_of(picture.nodes[job.source_id])), (progress_text(job), ""), (f"  {job.message}", WARNING)]
 
 
@@ -339,12 +334,7 @@ def timeline(events: Sequence[Event], clock_text: Sequence[str], width: int) -> 
     lines: list[Line] = []
     for event, clock in zip(reversed(events), reversed(clock_text), strict=True):
         room = max(width - len(clock) - 2, 10)
-        words = event.text.split(" ")
-        pieces = [""]
-        for word in words:
-            if pieces[-1] and len(pieces[-1]) + 1 + len(word) > room:
-                pieces.append("")
-            pieces[-1] += f" {word}" if pieces[-1] else word
+        pieces = textwrap.wrap(event.text, room, break_long_words=False, break_on_hyphens=False)
         for index, piece in enumerate(pieces):
             before = clock if index == 0 else " " * len(clock)
             lines.append(_cut([(f"{before}  ", FAINT), (piece, _SEVERITY_STYLE[event.severity])], width))

@@ -51,12 +51,12 @@ def headline(event: Event) -> str:
         return f"{event.node} took over from {event.former}" if event.former else f"{event.node} was elected again"
     if event.kind is EventKind.SLOTS:
         move = f"moved from {event.former}" if event.former else "assigned"
-        return f"{_counted(event.slot_count, 'slot')} {move} to {event.node}: {event.slots}"
+        return f"{counted(event.slot_count, 'slot')} {move} to {event.node}: {event.slots}"
     if event.kind is EventKind.REFILLED:
         kept = f", and keeps its own in {event.file}" if event.file else ""
         return f"{event.node} started with the data of its replica {event.former}{kept}"
     if event.kind is EventKind.KEPT:
-        keys = f"{_counted(event.missing_keys, 'key')} that the cluster lacks"
+        keys = f"{counted(event.missing_keys, 'key')} that the cluster lacks"
         return f"{event.node} keeps {keys if event.missing_keys else 'writes that the cluster lacks'} in {event.file}"
     former = f"the former node {event.node.node_id[:8]} (replaced at {event.node})"
     text = f"{former if event.is_replaced else event.node} {_VERBS[event.kind]}"
@@ -134,5 +134,5 @@ def _lost_writes(event: Event) -> str:
     return f"{'more than ' if event.has_more_lost else ''}{count} (see lost-writes)"
 
 
-def _counted(count: int, noun: str) -> str:
+def counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
