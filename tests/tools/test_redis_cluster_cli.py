@@ -110,6 +110,7 @@ def test_help_and_version_need_no_library(argument: str) -> None:
         "cluster.admin",
         *(f"cluster.admin.command_{part}" for part in ("line", "table", "words")),
         "cluster.admin.unused_options",
+        "cluster.base",
         "cluster.base.shell_commands",
     ]
 
