@@ -20,7 +20,6 @@ from cluster.store.acl.passwords import hash_password
 from cluster.store.keyspace.strings import INT64_MAX
 from cluster.store.sessions.arguments import parse_int32, parse_integer
 from cluster.store.sessions.blocking import parse_timeout_ms
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.metadata import Metadata
 from cluster.store.sessions.registry import Flag, command
 from cluster.store.sessions.session import CLIENT_UNBLOCK_KINDS, ReplyMode, Session
@@ -28,23 +27,6 @@ from cluster.store.sessions.transactions import unwatch_all
 
 _UNBLOCKED = b"UNBLOCKED client unblocked via CLIENT UNBLOCK"
 _HINT_FOR_SENTINEL_CLIENTS: Final = b". Sentinel clients need the password too, or cluster-plain-open-sentinel yes"
-_HELP_OF_7_4: Final = [
-    b"KILL MAXAGE <seconds>",
-    b"    Kill connections that are at least this old.",
-    b"SETINFO <option> <value>",
-    b"    Set LIB-NAME or LIB-VER, the name and the version of the client library.",
-    b"NO-TOUCH (ON|OFF)",
-    b"    Do not count the commands of this connection as uses of their keys.",
-]
-_HELP_OF_VALKEY: Final = [
-    b"(KILL|LIST) <filter> <value> [<filter> <value> [...]]",
-    b"    Select by SKIPME, MAXAGE, IDLE, and by these filters, which NOT- reverses:",
-    b"    ID, TYPE, ADDR, LADDR, IP, USER, NAME, LIB-NAME, LIB-VER, DB, FLAGS, CAPA.",
-    b"CAPA <option> [options...]",
-    b"    Declare capabilities. With REDIRECT, a replica sends the client to its master.",
-    b"IMPORT-SOURCE (ON|OFF)",
-    b"    Let this connection see expired keys while import-mode is on.",
-]
 
 
 @command("asking")
@@ -381,60 +363,3 @@ def client_durable(client: Session, argv: list[bytes]) -> bytes:
         client.server.shard.check_client_durable()
     client.set_durable(is_on)
     return OK
-
-
-@command("client|help")
-def client_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"CLIENT",
-        [
-            b"CACHING (YES|NO)",
-            b"    Enable/disable tracking of the keys for next command in OPTIN/OPTOUT modes.",
-            b"GETREDIR",
-            b"    Return the client ID we are redirecting to when tracking is enabled.",
-            b"GETNAME",
-            b"    Return the name of the current connection.",
-            b"ID",
-            b"    Return the ID of the current connection.",
-            b"INFO",
-            b"    Return information about the current client connection.",
-            b"KILL <ip:port>",
-            b"    Kill connection made from <ip:port>.",
-            b"KILL <option> <value> [<option> <value> [...]]",
-            b"    Kill connections. Options are:",
-            b"    * ADDR (<ip:port>|<unixsocket>:0)",
-            b"      Kill connections made from the specified address",
-            b"    * LADDR (<ip:port>|<unixsocket>:0)",
-            b"      Kill connections made to specified local address",
-            b"    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)",
-            b"      Kill connections by type.",
-            b"    * USER <username>",
-            b"      Kill connections authenticated by <username>.",
-            b"    * SKIPME (YES|NO)",
-            b"      Skip killing current connection (default: yes).",
-            b"LIST [options ...]",
-            b"    Return information about client connections. Options:",
-            b"    * TYPE (NORMAL|MASTER|REPLICA|PUBSUB)",
-            b"      Return clients of specified type.",
-            b"UNPAUSE",
-            b"    Stop the current client pause, resuming traffic.",
-            b"PAUSE <timeout> [WRITE|ALL]",
-            b"    Suspend all, or just write, clients for <timeout> milliseconds.",
-            b"REPLY (ON|OFF|SKIP)",
-            b"    Control the replies sent to the current connection.",
-            b"SETNAME <name>",
-            b"    Assign the name <name> to the current connection.",
-            b"UNBLOCK <clientid> [TIMEOUT|ERROR]",
-            b"    Unblock the specified blocked client.",
-            b"TRACKING (ON|OFF) [REDIRECT <id>] [BCAST] [PREFIX <prefix> [...]]",
-            b"         [OPTIN] [OPTOUT] [NOLOOP]",
-            b"    Control server assisted client side caching.",
-            b"TRACKINGINFO",
-            b"    Report tracking status for the current connection.",
-            b"NO-EVICT (ON|OFF)",
-            b"    Protect current client connection from eviction.",
-            *(_HELP_OF_7_4 if client.server.settings.compat_mode.has_later_client_help else []),
-            *(_HELP_OF_VALKEY if client.server.settings.compat_mode.has_client_capa else []),
-        ],
-    )

@@ -18,7 +18,6 @@ from cluster.store.persistence.function_payload import dump_libraries, restore_l
 from cluster.store.persistence.rdb_format import describe_newer, is_newer
 from cluster.store.scripting.flags import FLAG_NAMES
 from cluster.store.scripting.functions import ENGINE_NAME, LOAD_TIMEOUT_MS, Collection, Function, Library, LibraryError
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import Flag, command
 from cluster.store.sessions.session import Session
 
@@ -248,51 +247,3 @@ def _restore(client: Session, argv: list[bytes]) -> bytes:
             client.server.log.once(describe_newer(version))
     client.server.keyspace.count_changes(1)
     return OK
-
-
-@command("function|help")
-def function_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"FUNCTION",
-        [
-            b"LOAD [REPLACE] <FUNCTION CODE>",
-            b"    Create a new library with the given library name and code.",
-            b"DELETE <LIBRARY NAME>",
-            b"    Delete the given library.",
-            b"LIST [LIBRARYNAME PATTERN] [WITHCODE]",
-            b"    Return general information on all the libraries:",
-            b"    * Library name",
-            b"    * The engine used to run the Library",
-            b"    * Library description",
-            b"    * Functions list",
-            b"    * Library code (if WITHCODE is given)",
-            b"    It also possible to get only function that matches a pattern using LIBRARYNAME argument.",
-            b"STATS",
-            b"    Return information about the current function running:",
-            b"    * Function name",
-            b"    * Command used to run the function",
-            b"    * Duration in MS that the function is running",
-            b"    If no function is running, return nil",
-            b"    In addition, returns a list of available engines.",
-            b"KILL",
-            b"    Kill the current running function.",
-            b"FLUSH [ASYNC|SYNC]",
-            b"    Delete all the libraries.",
-            b"    When called without the optional mode argument, the behavior is determined by the",
-            b"    lazyfree-lazy-user-flush configuration directive. Valid modes are:",
-            b"    * ASYNC: Asynchronously flush the libraries.",
-            b"    * SYNC: Synchronously flush the libraries.",
-            b"DUMP",
-            b"    Return a serialized payload representing the current libraries, can be restored using "
-            b"FUNCTION RESTORE command",
-            b"RESTORE <PAYLOAD> [FLUSH|APPEND|REPLACE]",
-            b"    Restore the libraries represented by the given payload, it is possible to give a restore policy to",
-            b"    control how to handle existing libraries (default APPEND):",
-            b"    * FLUSH: delete all existing libraries.",
-            b"    * APPEND: appends the restored libraries to the existing libraries. On collision, abort.",
-            b"    * REPLACE: appends the restored libraries to the existing libraries, On collision, replace the old",
-            b"      libraries with the new libraries (notice that even on this option there is a chance of failure",
-            b"      in case of functions name collision with another library).",
-        ],
-    )

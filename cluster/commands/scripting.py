@@ -10,13 +10,10 @@ from cluster.base.errors import CommandError
 from cluster.base.resp.encode import OK, array, bulk, integer
 from cluster.store.scripting.api import SHA_DIGITS
 from cluster.store.sessions.arguments import parse_integer
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import Flag, command
 from cluster.store.sessions.session import Session
 
 NO_SCRIPT: Final = b"NOSCRIPT No matching script. Please use EVAL."
-
-_SHOW_HELP = [b"SHOW <sha1>", b"    Show a script from the scripts cache."]
 
 
 def key_count_of(argv: list[bytes], message: bytes = errors.NOT_AN_INTEGER) -> int:
@@ -127,28 +124,3 @@ def script_debug(client: Session, argv: list[bytes]) -> bytes:
     if not client.server.scripting.debugging.choose(client, argv[2].lower()):
         raise CommandError(b"ERR Use SCRIPT DEBUG YES/SYNC/NO")
     return OK
-
-
-@command("script|help")
-def script_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"SCRIPT",
-        [
-            b"DEBUG (YES|SYNC|NO)",
-            b"    Set the debug mode for subsequent scripts executed.",
-            b"EXISTS <sha1> [<sha1> ...]",
-            b"    Return information about the existence of the scripts in the script cache.",
-            b"FLUSH [ASYNC|SYNC]",
-            b"    Flush the Lua scripts cache. Very dangerous on replicas.",
-            b"    When called without the optional mode argument, the behavior is determined by the",
-            b"    lazyfree-lazy-user-flush configuration directive. Valid modes are:",
-            b"    * ASYNC: Asynchronously flush the scripts cache.",
-            b"    * SYNC: Synchronously flush the scripts cache.",
-            b"KILL",
-            b"    Kill the currently executing Lua script.",
-            b"LOAD <script>",
-            b"    Load a script into the scripts cache without executing it.",
-            *(_SHOW_HELP if client.server.settings.compat_mode.has_script_show else []),
-        ],
-    )

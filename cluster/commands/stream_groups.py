@@ -29,7 +29,6 @@ from cluster.store.keyspace.stream_ids import StreamId
 from cluster.store.keyspace.streams import StreamValue, checked_stream
 from cluster.store.keyspace.strings import as_int64
 from cluster.store.sessions.arguments import parse_bounded, parse_integer
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import Positions, command
 from cluster.store.sessions.session import Session
 
@@ -171,30 +170,6 @@ def xgroup_delconsumer(client: Session, argv: list[bytes]) -> bytes:
     client.db.count_changes()
     notify_of_group(client.db, b"xgroup-delconsumer", argv[2], argv[3], group)
     return integer(pending)
-
-
-@command("xgroup|help")
-def xgroup_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"XGROUP",
-        [
-            b"CREATE <key> <groupname> <id|$> [option]",
-            b"    Create a new consumer group. Options are:",
-            b"    * MKSTREAM",
-            b"      Create the empty stream if it does not exist.",
-            b"    * ENTRIESREAD entries_read",
-            b"      Set the group's entries_read counter (internal use).",
-            b"CREATECONSUMER <key> <groupname> <consumer>",
-            b"    Create a new consumer in the specified group.",
-            b"DELCONSUMER <key> <groupname> <consumer>",
-            b"    Remove the specified consumer.",
-            b"DESTROY <key> <groupname>",
-            b"    Remove the specified group.",
-            b"SETID <key> <groupname> <id|$> [ENTRIESREAD entries_read]",
-            b"    Set the current group ID and entries_read counter.",
-        ],
-    )
 
 
 # XACK and XPENDING ----------------------------------------------------------------------------------------------

@@ -24,7 +24,6 @@ from cluster.store.keyspace.stream_ids import MAX_ID
 from cluster.store.keyspace.streams import StreamValue
 from cluster.store.keyspace.strings import as_int64
 from cluster.store.sessions.arguments import parse_integer
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.session import Session
 
@@ -198,19 +197,3 @@ def xinfo_consumers(client: Session, argv: list[bytes]) -> bytes:
         for consumer in _consumers(group)
     ]
     return array(consumers)
-
-
-@command("xinfo|help")
-def xinfo_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"XINFO",
-        [
-            b"CONSUMERS <key> <groupname>",
-            b"    Show consumers of <groupname>.",
-            b"GROUPS <key>",
-            b"    Show the stream consumer groups.",
-            b"STREAM <key> [FULL [COUNT <count>]",
-            b"    Show information about the stream.",
-        ],
-    )

@@ -3,5 +3,6 @@
 * Cluster: cluster.py, ``cluster_*.py``, migrate.py.
 * Server: server.py, replication.py, persistence.py, acl.py, client_filters.py, modules.py.
 * Inspection: introspection.py, command_logs.py, latency.py, hot_keys.py with top_keys.py, memory.py, lolwut.py.
-* DEBUG: debug.py, debug_help.py, table_statistics.py.
+* DEBUG: debug.py, table_statistics.py.
+* The HELP of every command with subcommands: help_texts.py.
 """

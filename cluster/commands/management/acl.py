@@ -28,7 +28,6 @@ from cluster.store.acl.passwords import concealed
 from cluster.store.acl.selectors import Selector, has_blanks
 from cluster.store.acl.users import User
 from cluster.store.sessions.arguments import parse_integer
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.session import Session
 
@@ -229,40 +228,4 @@ def _describe_entry(client: Session, entry: LogEntry, now_ms: int) -> bytes:
             *(bulk(b"client-info"), bulk(entry.client_info)),
             *(numbers if client.server.settings.compat_mode.acl_log_has_ids else ()),
         ]
-    )
-
-
-@command("acl|help")
-def help_(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"ACL",
-        [
-            b"CAT [<category>]",
-            b"    List all commands that belong to <category>, or all command categories",
-            b"    when no category is specified.",
-            b"DELUSER <username> [<username> ...]",
-            b"    Delete a list of users.",
-            b"DRYRUN <username> <command> [<arg> ...]",
-            b"    Returns whether the user can execute the given command without executing the command.",
-            b"GETUSER <username>",
-            b"    Get the user's details.",
-            b"GENPASS [<bits>]",
-            b"    Generate a secure 256-bit user password. The optional `bits` argument can",
-            b"    be used to specify a different size.",
-            b"LIST",
-            b"    Show users details in config file format.",
-            b"LOAD",
-            b"    Reload users from the ACL file.",
-            b"LOG [<count> | RESET]",
-            b"    Show the ACL log entries.",
-            b"SAVE",
-            b"    Save the current config to the ACL file.",
-            b"SETUSER <username> <attribute> [<attribute> ...]",
-            b"    Create or modify a user with the specified attributes.",
-            b"USERS",
-            b"    List all the registered usernames.",
-            b"WHOAMI",
-            b"    Return the current connection username.",
-        ],
     )

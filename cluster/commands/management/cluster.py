@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from itertools import chain, islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from cluster.base import clock, errors
 from cluster.base.errors import CommandError
@@ -42,7 +42,6 @@ from cluster.slots.ledger import Phase
 from cluster.slots.ranges import bits_to_slots, ranges_to_bits
 from cluster.store.keyspace.database import Database
 from cluster.store.sessions.arguments import parse_integer
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.metadata import Metadata
 from cluster.store.sessions.redirections import as_told_to
 from cluster.store.sessions.registry import command
@@ -146,17 +145,6 @@ def cluster_replicas(client: Session, argv: list[bytes]) -> bytes:
 @command("cluster|count-failure-reports")
 def cluster_count_failure_reports(client: Session, argv: list[bytes]) -> bytes:
     return integer(cluster_operations(client).count_failure_reports(_node_id(argv[2]), clock.monotonic_ms()))
-
-
-@command("cluster|help")
-def cluster_help(client: Session, argv: list[bytes]) -> bytes:
-    cluster_state(client)
-    has_migrations = client.server.commands.resolve([argv[0], b"migrateslots"]) is not None
-    compat_mode = client.server.settings.compat_mode
-    later = (_MYSHARDID_HELP if compat_mode.has_myshardid else []) + (
-        _SLOT_STATS_HELP if compat_mode.has_slot_stats else []
-    )
-    return help_reply(client, b"CLUSTER", _HELP + later + (_MOVES_HELP if has_migrations else []))
 
 
 # --- keys and slots --------------------------------------------------------------------------------------------------
@@ -483,76 +471,6 @@ def _node(state: ClusterState, node_id: bytes) -> Node:
     if node is None:
         raise CommandError(b"ERR Unknown node " + node_id)
     return node
-
-
-_HELP: Final = [
-    b"ADDSLOTS <slot> [<slot> ...]",
-    b"    Assign slots to current node.",
-    b"ADDSLOTSRANGE <start slot> <end slot> [<start slot> <end slot> ...]",
-    b"    Assign slots which are between <start-slot> and <end-slot> to current node.",
-    b"BUMPEPOCH",
-    b"    Advance the cluster config epoch.",
-    b"COUNT-FAILURE-REPORTS <node-id>",
-    b"    Return number of failure reports for <node-id>.",
-    b"COUNTKEYSINSLOT <slot>",
-    b"    Return the number of keys in <slot>.",
-    b"DELSLOTS <slot> [<slot> ...]",
-    b"    Delete slots information from current node.",
-    b"DELSLOTSRANGE <start slot> <end slot> [<start slot> <end slot> ...]",
-    b"    Delete slots information which are between <start-slot> and <end-slot> from current node.",
-    b"FAILOVER [FORCE|TAKEOVER]",
-    b"    Promote current replica node to being a master.",
-    b"FORGET <node-id>",
-    b"    Remove a node from the cluster.",
-    b"GETKEYSINSLOT <slot> <count>",
-    b"    Return key names stored by current node in a slot.",
-    b"FLUSHSLOTS",
-    b"    Delete current node own slots information.",
-    b"INFO",
-    b"    Return information about the cluster.",
-    b"KEYSLOT <key>",
-    b"    Return the hash slot for <key>.",
-    b"MEET <ip> <port> [<bus-port>]",
-    b"    Connect nodes into a working cluster.",
-    b"MYID",
-    b"    Return the node id.",
-    b"NODES",
-    b"    Return cluster configuration seen by node. Output format:",
-    b"    <id> <ip:port> <flags> <master> <pings> <pongs> <epoch> <link> <slot> ...",
-    b"REPLICATE <node-id>",
-    b"    Configure current node as replica to <node-id>.",
-    b"RESET [HARD|SOFT]",
-    b"    Reset current node (default: soft).",
-    b"SET-CONFIG-EPOCH <epoch>",
-    b"    Set config epoch of current node.",
-    b"SETSLOT <slot> (IMPORTING <node-id>|MIGRATING <node-id>|STABLE|NODE <node-id>)",
-    b"    Set slot state.",
-    b"REPLICAS <node-id>",
-    b"    Return <node-id> replicas.",
-    b"SAVECONFIG",
-    b"    Force saving cluster configuration on disk.",
-    b"SLOTS",
-    b"    Return information about slots range mappings. Each range is made of:",
-    b"    start, end, master and replicas IP addresses, ports and ids",
-    b"SHARDS",
-    b"    Return information about slot range mappings and the nodes associated with them.",
-    b"LINKS",
-    b"    Return information about all network links between this node and its peers.",
-    b"    Output format is an array where each array element is a map containing attributes of a link",
-]
-_MOVES_HELP: Final = [
-    b"MIGRATESLOTS SLOTSRANGE <start slot> <end slot> [<start slot> <end slot> ...] NODE <node-id> [SLOTSRANGE ...]",
-    b"    Move slots with their keys from this node to another master, in the background.",
-    b"GETSLOTMIGRATIONS",
-    b"    Return the state and the progress of the open and the recent slot migrations.",
-    b"CANCELSLOTMIGRATIONS",
-    b"    Cancel the slot migrations from this node that have not switched the owner yet.",
-]
-_MYSHARDID_HELP: Final = [b"MYSHARDID", b"    Return the node's shard id."]
-_SLOT_STATS_HELP: Final = [
-    b"SLOT-STATS",
-    b"    Return an array of slot usage statistics for slots assigned to the current node.",
-]
 
 
 @subcommand(b"close-cluster-link-on-packet-drop", 1)

@@ -8,7 +8,6 @@ from cluster.base.errors import CommandError
 from cluster.base.resp.encode import OK, array, bulk, bulk_array, integer
 from cluster.store.keyspace.strings import INT64_MAX
 from cluster.store.sessions.arguments import parse_bounded
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.session import Session
 
@@ -60,25 +59,6 @@ def slowlog_reset(client: Session, argv: list[bytes]) -> bytes:
     return OK
 
 
-@command("slowlog|help")
-def slowlog_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"SLOWLOG",
-        [
-            b"GET [<count>]",
-            b"    Return top <count> entries from the slowlog (default: 10, -1 mean all).",
-            b"    Entries are made of:",
-            b"    id, timestamp, time in microseconds, arguments array, client IP and port,",
-            b"    client name",
-            b"LEN",
-            b"    Return the length of the slowlog.",
-            b"RESET",
-            b"    Reset the slowlog.",
-        ],
-    )
-
-
 def _log_named(client: Session, name: bytes) -> SlowLog:
     server = client.server
     logs = {b"slow": server.slow_log, b"large-request": server.large_requests, b"large-reply": server.large_replies}
@@ -102,21 +82,3 @@ def commandlog_len(client: Session, argv: list[bytes]) -> bytes:
 def commandlog_reset(client: Session, argv: list[bytes]) -> bytes:
     _log_named(client, argv[2]).clear()
     return OK
-
-
-@command("commandlog|help")
-def commandlog_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"COMMANDLOG",
-        [
-            b"GET <count> <type>",
-            b"    Return the newest <count> entries (-1: all) of the log slow, large-request or large-reply.",
-            b"    An entry has an id, a timestamp, microseconds or bytes, the arguments, and the client's",
-            b"    address and name.",
-            b"LEN <type>",
-            b"    Return the number of entries in a log.",
-            b"RESET <type>",
-            b"    Remove all entries from a log.",
-        ],
-    )

@@ -20,7 +20,7 @@ from cluster.base.machine import MACHINE
 from cluster.base.native.members import in_order
 from cluster.base.resp.encode import OK, array, bulk, error, integer, simple
 from cluster.commands.encodings import reported_encoding
-from cluster.commands.management.debug_help import HELP
+from cluster.commands.management.help_texts import help_of
 from cluster.commands.management.table_statistics import describe_database, describe_table
 from cluster.store.keyspace import digest, values
 from cluster.store.keyspace.effects import ReplicasOnly
@@ -29,7 +29,6 @@ from cluster.store.keyspace.sorted_sets import SortedSetValue
 from cluster.store.keyspace.strings import INT64_MAX
 from cluster.store.persistence.dump_payload import dump
 from cluster.store.sessions.arguments import parse_bounded, parse_integer, read_double
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import Flag, command
 from cluster.store.sessions.session import REPLY_BUFFER_KEPT_MS, Session
 
@@ -503,4 +502,4 @@ def _protocol(client: Session, arguments: list[bytes]) -> bytes:
 
 @subcommand(b"help", 0)
 def _help(client: Session, arguments: list[bytes]) -> bytes:
-    return help_reply(client, b"DEBUG", list(HELP))
+    return help_of(b"DEBUG", client, arguments)

@@ -11,6 +11,7 @@ import cluster.commands.management.cluster_slot_stats
 import cluster.commands.management.cluster_syncslots
 import cluster.commands.management.command_logs
 import cluster.commands.management.debug
+import cluster.commands.management.help_texts
 import cluster.commands.management.hot_keys
 import cluster.commands.management.introspection
 import cluster.commands.management.latency

@@ -12,13 +12,13 @@ from cluster.base import errors
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import OK, array, bulk, integer
 from cluster.commands.management.cluster_shared import parse_slot
+from cluster.commands.management.help_texts import help_of
 from cluster.commands.management.top_keys import NAME_BYTES_MAX, TopKeys, is_truncated
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots, compress
 from cluster.store.acl.key_names import may_read
 from cluster.store.acl.selectors import READ
 from cluster.store.sessions.arguments import parse_bounded
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.metadata import Metadata, option
 from cluster.store.sessions.registry import command, declare_container
 from cluster.store.sessions.session import Session
@@ -207,19 +207,4 @@ def _may_see(client: Session, name: bytes) -> bool:
 
 @command("hotkeys|help", metadata=_metadata(2, "Describe the subcommands", "loading stale", (), since="8.6.1"))
 def hotkeys_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"HOTKEYS",
-        [
-            b"START METRICS <count> [CPU] [NET] [COUNT <k>] [DURATION <seconds>] [SAMPLE <ratio>]",
-            b"      [SLOTS <count> <slot> ...]",
-            b"    Track the <k> keys (default: 10) that use the most CPU time or network bytes.",
-            b"    SAMPLE counts one in <ratio> commands. SLOTS needs cluster mode.",
-            b"STOP",
-            b"    Stop tracking, and keep the results.",
-            b"GET",
-            b"    Return the results so far.",
-            b"RESET",
-            b"    Discard the results of a stopped tracking.",
-        ],
-    )
+    return help_of(b"HOTKEYS", client, argv)

@@ -15,7 +15,6 @@ from cluster.base.resp.encode import Encoder, array, bulk, bulk_array, integer, 
 from cluster.base.secret_words import COMMANDS_WITH_SECRETS
 from cluster.store.keyspace.glob import matches
 from cluster.store.sessions.documentation import docs_of
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.key_positions import InvalidKeys, key_positions
 from cluster.store.sessions.modules import MODULES
 from cluster.store.sessions.registry import Command, command
@@ -186,31 +185,3 @@ def command_getkeys(client: Session, argv: list[bytes]) -> bytes:
 def command_getkeysandflags(client: Session, argv: list[bytes]) -> bytes:
     keys = _positions(client, argv)
     return array([array([bulk(argv[2 + position]), _statuses(client.encoder, flags)]) for position, flags in keys])
-
-
-@command("command|help")
-def command_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"COMMAND",
-        [
-            b"(no subcommand)",
-            b"    Return details about all Redis commands.",
-            b"COUNT",
-            b"    Return the total number of commands in this Redis server.",
-            b"LIST",
-            b"    Return a list of all commands in this Redis server.",
-            b"INFO [<command-name> ...]",
-            b"    Return details about multiple Redis commands.",
-            b"    If no command names are given, documentation details for all",
-            b"    commands are returned.",
-            b"DOCS [<command-name> ...]",
-            b"    Return documentation details about multiple Redis commands.",
-            b"    If no command names are given, documentation details for all",
-            b"    commands are returned.",
-            b"GETKEYS <full-command>",
-            b"    Return the keys from a full Redis command.",
-            b"GETKEYSANDFLAGS <full-command>",
-            b"    Return the keys and the access flags from a full Redis command.",
-        ],
-    )

@@ -16,7 +16,6 @@ import attrs
 from cluster.base import clock
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import EMPTY_ARRAY, array, bulk, integer
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import Command, command
 from cluster.store.sessions.session import Session
 
@@ -249,28 +248,3 @@ def _describe(report: _Report, server: Server, number: int, event: str, spikes: 
         if settings.hz < 100:
             advice.add("hz")
     report.lines.append(line)
-
-
-@command("latency|help")
-def latency_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"LATENCY",
-        [
-            b"DOCTOR",
-            b"    Return a human readable latency analysis report.",
-            b"GRAPH <event>",
-            b"    Return an ASCII latency graph for the <event> class.",
-            b"HISTORY <event>",
-            b"    Return time-latency samples for the <event> class.",
-            b"LATEST",
-            b"    Return the latest latency samples for all events.",
-            b"RESET [<event> ...]",
-            b"    Reset latency data of one or more <event> classes.",
-            b"    (default: reset all data for all event classes)",
-            b"HISTOGRAM [COMMAND ...]",
-            b"    Return a cumulative distribution of latencies in the format of a histogram for the specified command"
-            b" names.",
-            b"    If no commands are specified then all histograms are replied.",
-        ],
-    )

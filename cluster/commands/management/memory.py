@@ -15,7 +15,6 @@ from cluster.base.resp.encode import OK, bulk, integer
 from cluster.store.keyspace.database import ENTRY_BYTES
 from cluster.store.keyspace.values import memory_bytes
 from cluster.store.sessions.arguments import parse_integer
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.session import Session
 
@@ -174,24 +173,3 @@ def memory_purge(client: Session, argv: list[bytes]) -> bytes:
     client.server.collector.collect_all()
     client.server.memory.purge()
     return OK
-
-
-@command("memory|help")
-def memory_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"MEMORY",
-        [
-            b"DOCTOR",
-            b"    Return memory problems reports.",
-            b"MALLOC-STATS",
-            b"    Return internal statistics report from the memory allocator.",
-            b"PURGE",
-            b"    Attempt to purge dirty pages for reclamation by the allocator.",
-            b"STATS",
-            b"    Return information about the memory usage of the server.",
-            b"USAGE <key> [SAMPLES <count>]",
-            b"    Return memory in bytes used by <key> and its value. Nested values are",
-            b"    sampled up to <count> times (default: 5, 0 means sample all).",
-        ],
-    )

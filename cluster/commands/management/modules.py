@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import EMPTY_ARRAY, array, bulk, integer
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.modules import MODULE_VERSION, listed_modules
 from cluster.store.sessions.registry import Flag, command
 from cluster.store.sessions.session import Session
@@ -38,21 +37,3 @@ def module_unload(client: Session, argv: list[bytes]) -> bytes:
     if argv[2].decode("latin-1") in listed_modules(client.server):
         raise CommandError(b"ERR Error unloading module: the module is a part of the server")
     raise CommandError(b"ERR Error unloading module: no such module with that name")
-
-
-@command("module|help")
-def module_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"MODULE",
-        [
-            b"LIST",
-            b"    Return a list of loaded modules.",
-            b"LOAD <path> [<arg> ...]",
-            b"    Load a module library from <path>, passing to it any optional arguments.",
-            b"LOADEX <path> [[CONFIG NAME VALUE] [CONFIG NAME VALUE]] [ARGS ...]",
-            b"    Load a module library from <path>, while passing it module configurations and optional arguments.",
-            b"UNLOAD <name>",
-            b"    Unload a module.",
-        ],
-    )

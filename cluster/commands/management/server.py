@@ -10,7 +10,6 @@ from cluster.base.resp.encode import OK, bulk, bulk_array
 from cluster.base.settings import encode_text
 from cluster.store.keyspace.reclaim import RECLAIMER
 from cluster.store.replication import whole_stream
-from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import Flag, command
 from cluster.store.sessions.session import BlockedState, Session
 
@@ -96,24 +95,6 @@ def reset_statistics(server: Server) -> None:
     server.saving.saver.saves = 0
     replication = server.replication.engine
     replication.full_sync.count = replication.sync_partial_ok = replication.sync_partial_err = 0
-
-
-@command("config|help")
-def config_help(client: Session, argv: list[bytes]) -> bytes:
-    return help_reply(
-        client,
-        b"CONFIG",
-        [
-            b"GET <pattern>",
-            b"    Return parameters matching the glob-like <pattern> and their values.",
-            b"SET <directive> <value>",
-            b"    Set the configuration <directive> to <value>.",
-            b"RESETSTAT",
-            b"    Reset statistics reported by the INFO command.",
-            b"REWRITE",
-            b"    Rewrite the configuration file.",
-        ],
-    )
 
 
 @command("monitor")
