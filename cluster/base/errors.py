@@ -119,6 +119,12 @@ def wrong_arity(name: bytes) -> CommandError:
     return CommandError(b"ERR wrong number of arguments for '%b' command" % name)
 
 
+def subcommand_syntax_error(container: bytes, name: bytes) -> CommandError:
+    """Create the refusal of a subcommand's arguments (addReplySubcommandSyntaxError)."""
+    words = quoted(name[:128]), container.upper()
+    return CommandError(b"ERR unknown subcommand or wrong number of arguments for '%b'. Try %b HELP." % words)
+
+
 def unknown_subcommand(container: bytes, name: bytes) -> CommandError:
     """Create the refusal of a subcommand that does not exist."""
     return CommandError(b"ERR unknown subcommand '%b'. Try %b HELP." % (quoted(name[:128]), container.upper()))

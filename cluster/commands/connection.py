@@ -240,16 +240,10 @@ def client_setinfo(client: Session, argv: list[bytes]) -> bytes:
 # Pausing and unblocking clients ---------------------------------------------------------------------------------
 
 
-def _too_many(argv: list[bytes]) -> CommandError:
-    """Return the error for too many arguments, where the arity in the table has no upper bound."""
-    subcommand = errors.quoted(argv[1][:128])
-    return CommandError(b"ERR unknown subcommand or wrong number of arguments for '%b'. Try CLIENT HELP." % subcommand)
-
-
 @command("client|pause")
 def client_pause(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 4:
-        raise _too_many(argv)
+        raise errors.subcommand_syntax_error(b"CLIENT", argv[1])
     mode = argv[3].lower() if len(argv) == 4 else b"all"
     if mode not in (b"write", b"all"):
         raise CommandError(b"ERR CLIENT PAUSE mode must be WRITE or ALL")
@@ -270,7 +264,7 @@ def client_unpause(client: Session, argv: list[bytes]) -> bytes:
 @command("client|unblock")
 def client_unblock(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 4:
-        raise _too_many(argv)
+        raise errors.subcommand_syntax_error(b"CLIENT", argv[1])
     reason = argv[3].lower() if len(argv) == 4 else b"timeout"
     if reason not in (b"timeout", b"error"):
         raise CommandError(b"ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")

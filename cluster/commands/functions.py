@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from cluster.base import clock
+from cluster.base import clock, errors
 from cluster.base.errors import CommandError, RdbError
 from cluster.base.resp.encode import OK, array, bulk, bulk_array, integer, simple
 from cluster.commands.scripting import key_count_of
@@ -22,12 +22,6 @@ from cluster.store.sessions.registry import Flag, command
 from cluster.store.sessions.session import Session
 
 _RESTORE_POLICIES: Final = (b"flush", b"append", b"replace")
-
-
-def _syntax_error(subcommand: bytes) -> CommandError:
-    return CommandError(
-        b"ERR unknown subcommand or wrong number of arguments for '%b'. Try FUNCTION HELP." % subcommand[:128]
-    )
 
 
 def _change(client: Session, argv: list[bytes], run: Callable[[Session, list[bytes]], bytes]) -> bytes | None:
@@ -104,7 +98,7 @@ def function_flush(client: Session, argv: list[bytes]) -> bytes | None:
 
 def _flush(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 3:
-        raise _syntax_error(argv[1])
+        raise errors.subcommand_syntax_error(b"FUNCTION", argv[1])
     if len(argv) == 3 and argv[2].lower() not in (b"sync", b"async"):
         raise CommandError(b"ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
     client.db.keyspace.begin_write()
@@ -219,7 +213,7 @@ def function_restore(client: Session, argv: list[bytes]) -> bytes | None:
 
 def _restore(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 4:
-        raise _syntax_error(argv[1])
+        raise errors.subcommand_syntax_error(b"FUNCTION", argv[1])
     policy = argv[3].lower() if len(argv) == 4 else b"append"
     if policy not in _RESTORE_POLICIES:
         raise CommandError(b"ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.")

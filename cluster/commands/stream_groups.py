@@ -58,21 +58,13 @@ def _parse_group_options(client: Session, argv: list[bytes], *, is_create: bool)
             continue
         argument = next(rest, None)
         if option != b"ENTRIESREAD" or argument is None:
-            raise syntax_error(argv)
+            raise errors.subcommand_syntax_error(argv[0], argv[1])
         count = parse_integer(argument)
         # Redis lets the counter overflow, and propagates the negative result.
         if count < ENTRIES_READ_UNKNOWN and not client.is_master_link:
             raise CommandError(b"ERR value for ENTRIESREAD must be positive or -1")
         options.entries_read = valid_entries_read(count)
     return options
-
-
-def syntax_error(argv: list[bytes]) -> CommandError:
-    """Return the error for invalid arguments of a subcommand (addReplySubcommandSyntaxError)."""
-    return CommandError(
-        b"ERR unknown subcommand or wrong number of arguments for '%b'. Try %b HELP."
-        % (errors.quoted(argv[1][:128]), argv[0].upper())
-    )
 
 
 def _stream_of(client: Session, key: bytes) -> StreamValue:
@@ -108,7 +100,7 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
     db, key, name = client.db, argv[2], argv[3]
     stream = db.stream_to_change(key) if options.makes_stream else _stream_of(client, key)
     if len(argv) > 8:
-        raise syntax_error(argv)
+        raise errors.subcommand_syntax_error(argv[0], argv[1])
     if argv[4] == b"$":
         last_id = 0 if stream is None else stream.last_id
     else:
@@ -131,7 +123,7 @@ def xgroup_setid(client: Session, argv: list[bytes]) -> bytes:
     options = _parse_group_options(client, argv, is_create=False)
     group = _group_of(client, argv)
     if len(argv) not in (5, 7):
-        raise syntax_error(argv)
+        raise errors.subcommand_syntax_error(argv[0], argv[1])
     group.last_id = _stream_of(client, argv[2]).last_id if argv[4] == b"$" else parse_any_id(argv[4])
     group.entries_read = options.entries_read
     client.db.count_changes()

@@ -9,7 +9,7 @@ from cluster.base import errors
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import array, bulk, integer
 from cluster.commands.stream_arguments import encode_range, id_reply
-from cluster.commands.stream_groups import no_such_group, owner_reply, syntax_error
+from cluster.commands.stream_groups import no_such_group, owner_reply
 from cluster.store.keyspace.consumer_groups import (
     ENTRIES_READ_UNKNOWN,
     NEVER_ACTIVE,
@@ -95,11 +95,11 @@ def _parse_full(argv: list[bytes]) -> int:
     """Parse FULL [COUNT count] and return the count, 0 for all. Raises CommandError."""
     options = argv[3:]
     if len(options) not in (1, 3) or options[0].upper() != b"FULL":
-        raise syntax_error(argv)
+        raise errors.subcommand_syntax_error(argv[0], argv[1])
     if len(options) == 1:
         return _FULL_COUNT
     if options[1].upper() != b"COUNT":
-        raise syntax_error(argv)
+        raise errors.subcommand_syntax_error(argv[0], argv[1])
     count = parse_integer(options[2])
     return count if count >= 0 else _FULL_COUNT
 

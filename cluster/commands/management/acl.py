@@ -36,15 +36,6 @@ _GENERATED_BITS_MAX: Final = 4096
 _SHOWN_ENTRIES: Final = 10
 
 
-def _refuse_more_than(count: int, argv: list[bytes]) -> None:
-    """Refuse extra arguments of subcommands whose arity in the command table has no upper bound."""
-    if len(argv) > count:
-        raise CommandError(
-            b"ERR unknown subcommand or wrong number of arguments for '%b'. Try ACL HELP."
-            % errors.quoted(argv[1][:128])
-        )
-
-
 # Users ----------------------------------------------------------------------------------------------------------
 
 
@@ -147,7 +138,8 @@ def save(client: Session, argv: list[bytes]) -> bytes:
 
 @command("acl|cat")
 def cat(client: Session, argv: list[bytes]) -> bytes:
-    _refuse_more_than(3, argv)
+    if len(argv) > 3:
+        raise errors.subcommand_syntax_error(b"ACL", argv[1])
     categories = dict(client.server.acl.catalog.categories)
     hidden: set[bytes] = set()
     if client.server.settings.strict_compatibility:
@@ -184,7 +176,8 @@ def dryrun(client: Session, argv: list[bytes]) -> bytes:
 
 @command("acl|genpass")
 def genpass(client: Session, argv: list[bytes]) -> bytes:
-    _refuse_more_than(3, argv)
+    if len(argv) > 3:
+        raise errors.subcommand_syntax_error(b"ACL", argv[1])
     bits = parse_integer(argv[2]) if len(argv) == 3 else _GENERATED_BITS
     if not 0 < bits <= _GENERATED_BITS_MAX:
         raise CommandError(
@@ -199,7 +192,8 @@ def genpass(client: Session, argv: list[bytes]) -> bytes:
 
 @command("acl|log")
 def log(client: Session, argv: list[bytes]) -> bytes:
-    _refuse_more_than(3, argv)
+    if len(argv) > 3:
+        raise errors.subcommand_syntax_error(b"ACL", argv[1])
     entries = client.server.acl.log
     if len(argv) == 3 and argv[2].lower() == b"reset":
         entries.clear()

@@ -28,7 +28,6 @@ from cluster.commands.management.cluster_shared import (
     parse_slot,
     parse_slots,
     refuse_during_migration,
-    subcommand_syntax_error,
 )
 from cluster.commands.management.debug import subcommand
 from cluster.failover.operations import PORT_MAX, FailoverMode
@@ -287,7 +286,7 @@ def cluster_flushslot(client: Session, argv: list[bytes]) -> bytes:
     """Handle CLUSTER FLUSHSLOT <slot> [ASYNC|SYNC]. Replicas get UNLINK, which those of Redis can run too."""
     cluster_state(client)
     if len(argv) > 4:
-        raise subcommand_syntax_error(argv)
+        raise errors.subcommand_syntax_error(argv[0], argv[1])
     slot, modes = parse_slot(argv[2]), [word.lower() for word in argv[3:]]
     if modes not in ([], [b"async"], [b"sync"]):
         raise CommandError(errors.SYNTAX)
@@ -331,7 +330,7 @@ def cluster_meet(client: Session, argv: list[bytes]) -> bytes:
     """Handle CLUSTER MEET <ip> <port> [<bus-port>]."""
     operations = cluster_operations(client)
     if len(argv) > 5:
-        raise subcommand_syntax_error(argv)
+        raise errors.subcommand_syntax_error(argv[0], argv[1])
     invalid = client.server.settings.compat_mode.invalid_meet_port
     checks_range = client.server.settings.compat_mode.names_port_out_of_range
     port = parse_integer(argv[3], invalid % (b"base", argv[3]))
@@ -357,7 +356,7 @@ def cluster_replicate(client: Session, argv: list[bytes]) -> bytes:
     refuse_during_migration(client)
     if len(argv) > 3:
         if [word.lower() for word in argv[2:]] != [b"no", b"one"]:
-            raise subcommand_syntax_error(argv)
+            raise errors.subcommand_syntax_error(argv[0], argv[1])
         return carry_out(client, lambda: operations.replicate_no_one(clock.monotonic_ms()))
     return carry_out(client, lambda: operations.replicate(_node_id(argv[2]), clock.monotonic_ms()))
 
@@ -372,7 +371,7 @@ def cluster_failover(client: Session, argv: list[bytes]) -> bytes:
             return OK
         argv = argv[:-2]
     if len(argv) > 3 and not client.server.settings.compat_mode.takes_several_failover_modes:
-        raise subcommand_syntax_error(argv)
+        raise errors.subcommand_syntax_error(argv[0], argv[1])
     words = {word.lower() for word in argv[2:]}
     if not words <= {b"force", b"takeover"}:
         raise CommandError(errors.SYNTAX)
@@ -398,7 +397,7 @@ def cluster_reset(client: Session, argv: list[bytes]) -> bytes:
         case [_]:
             raise CommandError(errors.SYNTAX)
         case _:
-            raise subcommand_syntax_error(argv)
+            raise errors.subcommand_syntax_error(argv[0], argv[1])
     refuse_during_migration(client)
     had_peers = len(cluster_state(client).nodes) > 1
     carry_out(client, lambda: operations.reset(hard, clock.monotonic_ms()))
@@ -476,7 +475,7 @@ def _node(state: ClusterState, node_id: bytes) -> Node:
 @subcommand(b"close-cluster-link-on-packet-drop", 1)
 def _debug_close_link_on_packet_drop(client: Session, arguments: list[bytes]) -> bytes:
     if not client.server.settings.compat_mode.closes_links_on_drop:
-        raise subcommand_syntax_error([b"DEBUG", b"CLOSE-CLUSTER-LINK-ON-PACKET-DROP"])
+        raise errors.subcommand_syntax_error(b"DEBUG", b"CLOSE-CLUSTER-LINK-ON-PACKET-DROP")
     if client.server.cluster is not None:
         client.server.cluster.closes_link_on_drop = atoll(arguments[0]) != 0
     return OK

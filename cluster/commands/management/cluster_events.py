@@ -7,7 +7,6 @@ from typing import Final
 from cluster.base import clock, errors
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import array, bulk, bulk_array, integer
-from cluster.commands.management.cluster_shared import subcommand_syntax_error
 from cluster.store.sessions.metadata import Metadata
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.session import Session
@@ -46,7 +45,7 @@ def cluster_events(client: Session, argv: list[bytes]) -> bytes:
     if server.events is None:
         raise CommandError(errors.CLUSTER_DISABLED)
     if len(argv) > 3:
-        raise subcommand_syntax_error(argv)
+        raise errors.subcommand_syntax_error(argv[0], argv[1])
     server.events.check()
     version = f"{server.run_id}-{server.events.journal.revision}".encode()
     lines = [] if argv[2:] == [version] else server.events.journal.lines()
@@ -60,7 +59,7 @@ def cluster_monitor(client: Session, argv: list[bytes]) -> bytes:
     if server.cluster is None or server.bus_monitor is None:
         raise CommandError(errors.CLUSTER_DISABLED)
     if len(argv) > 3 or (len(argv) == 3 and argv[2].lower() != b"heartbeats"):
-        raise subcommand_syntax_error(argv)
+        raise errors.subcommand_syntax_error(argv[0], argv[1])
     if client.in_exec or client.replica is not None or client.is_master_link:
         raise CommandError(b"ERR CLUSTER MONITOR isn't allowed in a transaction or on a replication link")
     client.is_monitor = True

@@ -96,13 +96,6 @@ def parse_slots(text: bytes) -> list[int]:
     return slots
 
 
-def subcommand_syntax_error(argv: list[bytes]) -> CommandError:
-    """Return the error for too many arguments, where the arity in the table has no upper bound."""
-    return CommandError(
-        b"ERR unknown subcommand or wrong number of arguments for '%b'. Try %b HELP." % (argv[1][:128], argv[0].upper())
-    )
-
-
 def check_plain_database(client: Session, index: int) -> None:
     """Raise CommandError if a client of the plain port names a database that a replica may lack."""
     if client.is_plain and index != 0 and client.server.plain is not None:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from cluster.base import errors
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import array, bulk, integer
-from cluster.commands.management.cluster_shared import cluster_state, parse_slot, subcommand_syntax_error
+from cluster.commands.management.cluster_shared import cluster_state, parse_slot
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
 from cluster.store.sessions.arguments import parse_integer
@@ -35,7 +35,7 @@ def cluster_slot_stats(client: Session, argv: list[bytes]) -> bytes:
             limit, is_descending = _parse_order(options)
             slots = sorted(slots, key=metrics[metric], reverse=is_descending)[:limit]
         case _:
-            raise subcommand_syntax_error(argv)
+            raise errors.subcommand_syntax_error(argv[0], argv[1])
 
     def describe(slot: int) -> bytes:
         fields = [field for name, value in metrics.items() for field in (bulk(name), integer(value(slot)))]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from cluster.base import errors
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import OK, array, bulk, bulk_array, integer
 from cluster.store.keyspace.strings import INT64_MAX
@@ -42,9 +43,7 @@ def _newest(log: SlowLog, count: int | None) -> bytes:
 @command("slowlog|get")
 def slowlog_get(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 3:
-        raise CommandError(
-            b"ERR unknown subcommand or wrong number of arguments for '%b'. Try SLOWLOG HELP." % argv[1][:128]
-        )
+        raise errors.subcommand_syntax_error(b"SLOWLOG", argv[1])
     return _newest(client.server.slow_log, _parse_count(argv[2]) if len(argv) > 2 else 10)
 
 

@@ -61,9 +61,7 @@ def debug(client: Session, argv: list[bytes]) -> bytes | None:
             return function(client, arguments)
         except _UnknownSubcommand:
             pass
-    raise CommandError(
-        b"ERR unknown subcommand or wrong number of arguments for '%b'. Try DEBUG HELP." % argv[1][:128]
-    ) from None
+    raise errors.subcommand_syntax_error(b"DEBUG", argv[1])
 
 
 class _UnknownSubcommand(Exception):
