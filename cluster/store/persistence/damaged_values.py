@@ -13,6 +13,7 @@ import contextlib
 import math
 from array import array
 from collections.abc import Callable
+from functools import partial
 from itertools import pairwise
 from operator import itemgetter
 from typing import Any, Final
@@ -24,6 +25,7 @@ from cluster.store.persistence import intset, listpack, stream_layout, ziplist
 from cluster.store.persistence.rdb_cursor import Cursor, parse_double
 from cluster.store.persistence.rdb_format import RdbType
 from cluster.store.persistence.rdb_values import DECODERS, EmptyValue, ValueKind, read_list_nodes, readable_entries
+from cluster.store.persistence.stream_extent import STREAM_VERSIONS
 
 DUPLICATES: Final = "listpack with dup elements; the first one is kept"
 ODD: Final = "listpack that ends with a name without a value; the name is dropped"
@@ -129,10 +131,6 @@ def _scores(cursor: Cursor, pairs: dict[bytes, bytes]) -> dict[bytes, float]:
 # Streams --------------------------------------------------------------------------------------------------------
 
 
-def _read_stream(version: int) -> Callable[[Cursor], StreamValue]:
-    return lambda cursor: stream_layout.read_stream(cursor, version, _read_nodes)
-
-
 def _read_nodes(cursor: Cursor, stream: StreamValue) -> StreamId:
     """Fill a new stream with the readable live entries in the order of their ids; return the last id.
 
@@ -210,9 +208,8 @@ _READERS: Final[dict[int, Callable[[Cursor], Any]]] = {
     int(RdbType.ZSET_LISTPACK): _read_zset_listpack,
     int(RdbType.LIST_QUICKLIST_2): _read_list,
     int(RdbType.SET_LISTPACK): _read_set,
-    int(RdbType.STREAM_LISTPACKS): _read_stream(1),
-    int(RdbType.STREAM_LISTPACKS_2): _read_stream(2),
-    int(RdbType.STREAM_LISTPACKS_3): _read_stream(3),
-    int(RdbType.STREAM_LISTPACKS_4): _read_stream(4),
-    int(RdbType.STREAM_LISTPACKS_5): _read_stream(5),
+    **{
+        int(code): partial(stream_layout.read_stream, version, read_nodes=_read_nodes)
+        for code, version in STREAM_VERSIONS.items()
+    },
 }

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 
 from cluster.base.errors import RdbError
 from cluster.base.native.rdb_strings import COMPRESS_MIN_BYTES, encode_string
-from cluster.store.persistence.dump_payload import FOOTER_BYTES, checksum
+from cluster.store.persistence.dump_payload import FOOTER_BYTES, with_checksum
 from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.store.persistence.rdb_format import RDB_VERSION, Opcode
 
@@ -20,8 +20,7 @@ def dump_libraries(sources: Iterable[bytes]) -> bytes:
     """Return the payload for libraries with these sources."""
     mark = bytes((Opcode.FUNCTION2,))
     parts = [mark + encode_string(source, compress=len(source) >= COMPRESS_MIN_BYTES) for source in sources]
-    body = b"".join([*parts, RDB_VERSION.to_bytes(2, "little")])
-    return body + checksum(body).to_bytes(8, "little")
+    return with_checksum(b"".join([*parts, RDB_VERSION.to_bytes(2, "little")]))
 
 
 def restore_libraries(payload: bytes) -> Iterator[bytes]:

@@ -20,7 +20,7 @@ from cluster.store.persistence.hash_templates import TEMPLATE_TYPES, read_fields
 from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.store.persistence.rdb_format import RdbType
 from cluster.store.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
-from cluster.store.persistence.rdb_values import EmptyValue
+from cluster.store.persistence.rdb_values import EmptyValue, read_count
 from cluster.store.persistence.value_reader import read_value
 
 _KEYS_AT_ONCE: Final = 1024
@@ -66,35 +66,28 @@ def _skip_string(cursor: Cursor) -> int:
     return size
 
 
-def _count(cursor: Cursor) -> int:
-    count = cursor.length()
-    if not count:
-        raise EmptyValue
-    return count
-
-
 def _skip_blob(cursor: Cursor) -> tuple[int, int]:
     return _skip_string(cursor), 0
 
 
 def _skip_set(cursor: Cursor) -> tuple[int, int]:
-    count = _count(cursor)
+    count = read_count(cursor)
     return sum(_skip_string(cursor) for _ in range(count)), count
 
 
 def _skip_hash(cursor: Cursor) -> tuple[int, int]:
-    count = _count(cursor)
+    count = read_count(cursor)
     return sum(_skip_string(cursor) for _ in range(2 * count)), count
 
 
 def _skip_sorted_set(cursor: Cursor) -> tuple[int, int]:
-    count = _count(cursor)
+    count = read_count(cursor)
     return sum(_skip_string(cursor) + len(cursor.take(_SCORE_BYTES)) for _ in range(count)), count
 
 
 def _skip_list(cursor: Cursor) -> tuple[int, int]:
     size = 0
-    for _ in range(_count(cursor)):
+    for _ in range(read_count(cursor)):
         cursor.length()  # The kind of the node.
         size += _skip_string(cursor)
     return size, 0

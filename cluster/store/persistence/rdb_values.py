@@ -41,10 +41,12 @@ from cluster.store.keyspace.lists import ListValue
 from cluster.store.keyspace.members import SMALL_MEMBERS, table_of
 from cluster.store.keyspace.sets import SetValue
 from cluster.store.keyspace.sorted_sets import SortedSetValue
-from cluster.store.persistence import intset, listpack, stream_layout, ziplist, zipmap
+from cluster.store.persistence import intset, listpack, ziplist, zipmap
 from cluster.store.persistence.added_types import read_added
 from cluster.store.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead, parse_double
 from cluster.store.persistence.rdb_format import RdbType, module_type_name
+from cluster.store.persistence.stream_extent import STREAM_VERSIONS
+from cluster.store.persistence.stream_layout import read_stream
 
 
 class ValueKind(enum.Enum):
@@ -83,11 +85,8 @@ _PACKED: Final = bytes((PACKED_NODE,))
 # Strings and lists --------------------------------------------------------------------------------------------
 
 
-def _read_string(cursor: Cursor) -> bytes:
-    return cursor.string()
-
-
-def _count(cursor: Cursor) -> int:
+def read_count(cursor: Cursor) -> int:
+    """Read the number of elements of a collection. Raises EmptyValue for 0."""
     count = cursor.length()
     if count == 0:
         raise EmptyValue
@@ -96,7 +95,7 @@ def _count(cursor: Cursor) -> int:
 
 def _read_list(cursor: Cursor) -> ListValue:
     elements = ListValue()
-    left = _count(cursor)
+    left = read_count(cursor)
     while left > 0:
         portion = min(left, _LIST_PORTION)
         elements.push_right([cursor.string() for _ in range(portion)])
@@ -163,7 +162,7 @@ def _read_list_ziplist(cursor: Cursor) -> ListValue:
 
 def _read_quicklist(cursor: Cursor) -> ListValue:
     elements = ListValue()
-    for _ in range(_count(cursor)):
+    for _ in range(read_count(cursor)):
         _append(elements, cursor, ziplist.portions, "Ziplist integrity check failed.")
     return _not_empty(elements)
 
@@ -185,7 +184,7 @@ def _read_one_node(cursor: Cursor) -> ListValue | list[bytes]:
 
 
 def _read_quicklist_2(cursor: Cursor) -> ListValue | list[bytes]:
-    count = _count(cursor)
+    count = read_count(cursor)
     if count == 1 and cursor.data.startswith(_PACKED, cursor.position):
         cursor.position += len(_PACKED)
         return _read_one_node(cursor)
@@ -261,7 +260,7 @@ def _fill_table(table: MemberTable[Any], count: int, has_texts: bool, cursor: Cu
 
 
 def _read_set(cursor: Cursor) -> list[bytes] | MemberTable[None]:
-    count = _count(cursor)
+    count = read_count(cursor)
     if count <= SMALL_MEMBERS:
         return _distinct([cursor.string() for _ in range(count)], cursor)
     return _table(count, cursor, has_texts=False)
@@ -295,7 +294,7 @@ def _read_set_listpack(cursor: Cursor) -> list[bytes] | MemberTable[None]:
 
 
 def _read_hash(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
-    count = _count(cursor)
+    count = read_count(cursor)
     if count > max(MANY, cursor.compact_hash_limit):
         return _table(count, cursor, has_texts=True)
     fields: dict[bytes, bytes] = {}
@@ -371,7 +370,7 @@ def _read_hash_listpack(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[byte
 
 
 def _read_scored(cursor: Cursor, *, is_binary: bool) -> RankedTable:
-    count = _count(cursor)
+    count = read_count(cursor)
     if count > MANY:
         _check_claim(count, cursor)
     return _fill_scores(ranked(()), count, is_binary, cursor)
@@ -445,7 +444,7 @@ def _refuse_module(cursor: Cursor) -> Any:
 Reader = Callable[[Cursor], Any]
 
 DECODERS: Final[dict[int, tuple[ValueKind | None, Reader]]] = {
-    int(RdbType.STRING): (ValueKind.STRING, _read_string),
+    int(RdbType.STRING): (ValueKind.STRING, Cursor.string),
     int(RdbType.LIST): (ValueKind.LIST, _read_list),
     int(RdbType.SET): (ValueKind.SET, _read_set),
     int(RdbType.ZSET): (ValueKind.ZSET, _read_zset),
@@ -459,15 +458,11 @@ DECODERS: Final[dict[int, tuple[ValueKind | None, Reader]]] = {
     int(RdbType.ZSET_ZIPLIST): (ValueKind.ZSET, _read_zset_ziplist),
     int(RdbType.HASH_ZIPLIST): (ValueKind.HASH, _read_hash_ziplist),
     int(RdbType.LIST_QUICKLIST): (ValueKind.LIST, _read_quicklist),
-    int(RdbType.STREAM_LISTPACKS): (ValueKind.STREAM, stream_layout.read_version_1),
     int(RdbType.HASH_LISTPACK): (ValueKind.HASH, _read_hash_listpack),
     int(RdbType.ZSET_LISTPACK): (ValueKind.ZSET, _read_zset_listpack),
     int(RdbType.LIST_QUICKLIST_2): (ValueKind.LIST, _read_quicklist_2),
-    int(RdbType.STREAM_LISTPACKS_2): (ValueKind.STREAM, stream_layout.read_version_2),
     int(RdbType.SET_LISTPACK): (ValueKind.SET, _read_set_listpack),
-    int(RdbType.STREAM_LISTPACKS_3): (ValueKind.STREAM, stream_layout.read_version_3),
-    int(RdbType.STREAM_LISTPACKS_4): (ValueKind.STREAM, stream_layout.read_version_4),
-    int(RdbType.STREAM_LISTPACKS_5): (ValueKind.STREAM, stream_layout.read_version_5),
+    **{int(code): (ValueKind.STREAM, partial(read_stream, version)) for code, version in STREAM_VERSIONS.items()},
 }
 
 

@@ -8,11 +8,11 @@ from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.store.persistence.rdb_format import RdbType
 
 STREAM_VERSIONS: Final[dict[int, int]] = {
-    RdbType.STREAM_LISTPACKS: 1,
-    RdbType.STREAM_LISTPACKS_2: 2,
-    RdbType.STREAM_LISTPACKS_3: 3,
-    RdbType.STREAM_LISTPACKS_4: 4,
-    RdbType.STREAM_LISTPACKS_5: 5,
+    RdbType.STREAM_LISTPACKS: 1,  # Redis 5 and 6
+    RdbType.STREAM_LISTPACKS_2: 2,  # Redis 7.0
+    RdbType.STREAM_LISTPACKS_3: 3,  # Redis 7.2
+    RdbType.STREAM_LISTPACKS_4: 4,  # Redis 8.6
+    RdbType.STREAM_LISTPACKS_5: 5,  # Redis 8.8
 }
 _ID_BYTES: Final = 16
 _TIME_BYTES: Final = 8

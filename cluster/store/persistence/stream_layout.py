@@ -57,39 +57,14 @@ _WRITTEN_TYPE: Final = int(RdbType.STREAM_LISTPACKS_2)
 # Reading --------------------------------------------------------------------------------------------------------
 
 
-def read_version_1(cursor: Cursor) -> StreamValue:
-    """Read the layout of Redis 5 and 6."""
-    return read_stream(cursor, 1, _read_nodes)
-
-
-def read_version_2(cursor: Cursor) -> StreamValue:
-    """Read the layout of Redis 7.0."""
-    return read_stream(cursor, 2, _read_nodes)
-
-
-def read_version_3(cursor: Cursor) -> StreamValue:
-    """Read the layout of Redis 7.2."""
-    return read_stream(cursor, 3, _read_nodes)
-
-
-def read_version_4(cursor: Cursor) -> StreamValue:
-    """Read the layout of Redis 8.6."""
-    return read_stream(cursor, 4, _read_nodes)
-
-
-def read_version_5(cursor: Cursor) -> StreamValue:
-    """Read the layout of Redis 8.8."""
-    return read_stream(cursor, 5, _read_nodes)
-
-
 NodeReader = Callable[[Cursor, StreamValue], StreamId]
 """A function that reads the nodes at the cursor into a new stream. It returns the greatest live id, or -1."""
 
 
-def read_stream(cursor: Cursor, version: int, read_nodes: NodeReader) -> StreamValue:
+def read_stream(version: int, cursor: Cursor, read_nodes: NodeReader | None = None) -> StreamValue:
     """Read the stream at the cursor, in the layout of this version."""
     stream = StreamValue()
-    greatest_id = read_nodes(cursor, stream)
+    greatest_id = _read_nodes(cursor, stream) if read_nodes is None else read_nodes(cursor, stream)
     length = cursor.length()
     stream.last_id = _id_as_lengths(cursor)
     if version >= 2:

@@ -30,7 +30,7 @@ def read(code: int, data: bytes) -> StreamValue:
     assert (cursor.position, cursor.repairs) == (len(data), None)
     written_code, pieces = stream_layout.stream_layout(stream, 0)
     assert written_code == RdbType.STREAM_LISTPACKS_2
-    return stream_layout.read_version_2(Cursor(b"".join(pieces)))
+    return stream_layout.read_stream(2, Cursor(b"".join(pieces)))
 
 
 @pytest.mark.parametrize(("code", "released"), [(26, b""), (27, b"\x00")])
