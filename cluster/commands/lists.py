@@ -12,7 +12,7 @@ from cluster.base.resp.long_replies import BATCH, bulk_reply, merged
 from cluster.store.keyspace.access.lists import List
 from cluster.store.keyspace.lists import ListValue, Node
 from cluster.store.keyspace.strings import INT64_MAX
-from cluster.store.sessions.arguments import parse_integer, parse_pop
+from cluster.store.sessions.arguments import parse_bounded, parse_integer, parse_pop
 from cluster.store.sessions.blocking import Pop, pop_first
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.session import Session
@@ -244,7 +244,7 @@ def lrange(client: Session, argv: list[bytes]) -> bytes:
 
 @command("lpos")
 def lpos(client: Session, argv: list[bytes]) -> bytes:
-    rank, count, most = _parse_lpos(client, argv[3:])
+    rank, count, most = _parse_lpos(argv[3:])
     skipped = abs(rank) - 1
     wanted = 1 if count is None else count
     found = client.db.list_to_read(argv[1]).find(argv[2], skipped + wanted if wanted else 0, most, rank < 0)
@@ -253,7 +253,7 @@ def lpos(client: Session, argv: list[bytes]) -> bytes:
     return integer(found[-1]) if len(found) > skipped else client.encoder.null
 
 
-def _parse_lpos(client: Session, options: list[bytes]) -> tuple[int, int | None, int]:
+def _parse_lpos(options: list[bytes]) -> tuple[int, int | None, int]:
     """Parse RANK, COUNT (None if not given) and MAXLEN. Raises CommandError."""
     rank, count, most = 1, None, 0
     words = iter(options)
@@ -268,10 +268,7 @@ def _parse_lpos(client: Session, options: list[bytes]) -> tuple[int, int | None,
                 raise CommandError(_BAD_RANK)
             _refuse_lowest(rank)
             continue
-        negative = b"ERR %b can't be negative" % option
-        number = parse_integer(argument, negative)
-        if number < 0:
-            raise CommandError(negative)
+        number = parse_bounded(argument, 0, INT64_MAX, b"ERR %b can't be negative" % option)
         if option == b"COUNT":
             count = number
         else:

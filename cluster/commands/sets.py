@@ -11,7 +11,8 @@ from cluster.base.resp.encode import EMPTY_ARRAY, ONE, ZERO, array, bulk, bulk_a
 from cluster.base.resp.long_replies import ARRAY, BATCH, SET, bulk_reply, merged
 from cluster.store.keyspace.members import drawn_batches
 from cluster.store.keyspace.sets import Distinct, difference, intersection, stored_set, union
-from cluster.store.sessions.arguments import parse_integer
+from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.sessions.arguments import parse_bounded, parse_integer
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.scanning import (
     EMPTY_SCAN,
@@ -189,19 +190,14 @@ def sinterstore(client: Session, argv: list[bytes]) -> bytes:
 
 @command("sintercard")
 def sintercard(client: Session, argv: list[bytes]) -> bytes:
-    bad_count = b"ERR numkeys should be greater than 0"
-    count = parse_integer(argv[1], bad_count)
-    if count < 1:
-        raise CommandError(bad_count)
+    count = parse_bounded(argv[1], 1, INT64_MAX, b"ERR numkeys should be greater than 0")
     if count > len(argv) - 2:
         raise CommandError(b"ERR Number of keys can't be greater than number of args")
     limit = 0
     for index in range(2 + count, len(argv), 2):
         if argv[index].upper() != b"LIMIT" or index + 1 == len(argv):
             raise CommandError(errors.SYNTAX)
-        limit = parse_integer(argv[index + 1], b"ERR LIMIT can't be negative")
-        if limit < 0:
-            raise CommandError(b"ERR LIMIT can't be negative")
+        limit = parse_bounded(argv[index + 1], 0, INT64_MAX, b"ERR LIMIT can't be negative")
     return integer(sum(1 for _ in islice(_intersect(client, argv[2 : 2 + count]), limit or None)))
 
 

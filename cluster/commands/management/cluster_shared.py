@@ -10,7 +10,7 @@ from cluster.base.errors import CommandError
 from cluster.base.resp.encode import OK
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import ranges_to_bits
-from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.arguments import parse_bounded
 from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
@@ -75,10 +75,7 @@ def not_saved(failure: OSError) -> CommandError:
 
 
 def parse_slot(text: bytes) -> int:
-    slot = parse_integer(text, _INVALID_SLOT)
-    if not 0 <= slot < SLOT_COUNT:
-        raise CommandError(_INVALID_SLOT)
-    return slot
+    return parse_bounded(text, 0, SLOT_COUNT - 1, _INVALID_SLOT)
 
 
 def parse_slots(text: bytes) -> list[int]:

@@ -10,7 +10,7 @@ from cluster.base.resp.encode import array, bulk, integer
 from cluster.commands.management.cluster_shared import cluster_state, parse_slot
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
-from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.arguments import parse_bounded
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.session import Session
 
@@ -65,9 +65,7 @@ def _parse_order(options: list[bytes]) -> tuple[int, bool]:
     words = iter(options)
     for word in words:
         if word == b"limit" and (text := next(words, None)) is not None:
-            limits.append(parse_integer(text, _LIMIT))
-            if not 1 <= limits[-1] <= SLOT_COUNT:
-                raise CommandError(_LIMIT)
+            limits.append(parse_bounded(text, 1, SLOT_COUNT, _LIMIT))
         elif word in (b"asc", b"desc"):
             orders.append(word)
         else:

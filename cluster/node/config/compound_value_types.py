@@ -5,7 +5,6 @@ Source: config.c: ``setConfig*Option``, ``getConfig*Option``, ``rewriteConfig*Op
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -34,6 +33,7 @@ from cluster.node.config.value_types import (
     memory_text,
     signed,
 )
+from cluster.store.sessions.arguments import read_double
 
 WRONG_NUMBER: Final = "wrong number of arguments"
 BIND_ADDRESSES_MAX: Final = 16
@@ -274,7 +274,7 @@ class Percentiles(ValueType):
             return ()
         percentiles = []
         for argument in arguments:
-            percentile = _double(argument)
+            percentile = read_double(argument)
             if percentile is None:
                 raise ConfigError("Invalid latency-tracking-info-percentiles parameters")
             if not 0.0 <= percentile <= 100.0:
@@ -287,26 +287,6 @@ class Percentiles(ValueType):
 
     def rewrite(self, name: bytes, value: tuple[float, ...], default: tuple[float, ...]) -> list[RewriteLine]:
         return [(b"%b %b" % (name, self.show(value) or b'""'), True)]
-
-
-def _double(text: bytes) -> float | None:
-    """Parse a number as ``string2d`` does; None if it is not valid.
-
-    It accepts what strtod() accepts, except for surrounding blanks, NaN, and numbers outside of a double's range.
-    """
-    try:
-        lowered = text.decode("ascii").lower()
-        if lowered != lowered.strip() or "_" in lowered:
-            return None
-        value = float.fromhex(lowered) if "x" in lowered else float(lowered)
-    except (ValueError, OverflowError):
-        return None
-    if math.isinf(value) and "inf" not in lowered:
-        return None
-    mantissa = lowered.split("p" if "x" in lowered else "e", maxsplit=1)[0].lstrip("+-0x.")
-    if value == 0.0 and mantissa.strip("0."):
-        return None
-    return None if math.isnan(value) else value
 
 
 class Directory(ValueType):
