@@ -104,15 +104,9 @@ def _set_announce_ip(ctx: Context, value: str) -> None:
         _complain(ctx, "announce-ip must be an IP address or a host name, without a port.")
 
 
-def _set_announce_port(state: SentinelState, value: str) -> None:
-    state.announce_port = leading_integer(value)
-
-
-def _text(attribute: str) -> Callable[[SentinelState, str], None]:
-    def set_text(state: SentinelState, value: str) -> None:
-        setattr(state, attribute, value)
-
-    return set_text
+def setter(attribute: str, parse: Callable[[str], object] = str) -> Callable[[SentinelState, str], None]:
+    """Return a function that parses a value, and stores it in this attribute of the state."""
+    return lambda state, value: setattr(state, attribute, parse(value))
 
 
 def _switch(attribute: str, complaint: str) -> Callable[[SentinelState, str], None]:
@@ -125,10 +119,10 @@ def _switch(attribute: str, complaint: str) -> Callable[[SentinelState, str], No
 
 
 _GLOBAL: Final[dict[str, Callable[[SentinelState, str], None]]] = {
-    "announce-port": _set_announce_port,
+    "announce-port": setter("announce_port", leading_integer),
     "deny-scripts-reconfig": _switch("denies_script_changes", "deny-scripts-reconfig options"),
-    "sentinel-user": _text("auth_user"),
-    "sentinel-pass": _text("auth_pass"),
+    "sentinel-user": setter("auth_user"),
+    "sentinel-pass": setter("auth_pass"),
     "current-epoch": _raise_epoch,
     "myid": _set_id,
     "resolve-hostnames": _switch("resolves_hostnames", "resolve-hostnames option"),
@@ -140,14 +134,15 @@ def _set_down_after(_ctx: Context, master: Master, values: list[str]) -> None:
     instances.set_down_after(master, _positive(values[0]))
 
 
-def _set_failover_timeout(_ctx: Context, master: Master, values: list[str]) -> None:
-    master.failover_timeout_ms = _positive(values[0])
+def _of_master(attribute: str, parse: Callable[[str], object]) -> Callable[[Context, Master, list[str]], None]:
+    return lambda _ctx, master, values: setattr(master, attribute, parse(values[0]))
 
 
-def _set_crash_timeout(_ctx: Context, master: Master, values: list[str]) -> None:
-    if leading_integer(values[0]) < 0:
+def _not_negative(value: str) -> int:
+    number = leading_integer(value)
+    if number < 0:
         raise ConfigError("negative time parameter.")
-    master.crash_timeout_ms = leading_integer(values[0])
+    return number
 
 
 def _positive(value: str) -> int:
@@ -157,20 +152,13 @@ def _positive(value: str) -> int:
     return number
 
 
-def _set_parallel_syncs(_ctx: Context, master: Master, values: list[str]) -> None:
-    master.parallel_syncs = leading_integer(values[0])
+def _script(attribute: str, what: str) -> Callable[[Context, Master, list[str]], None]:
+    def set_script(ctx: Context, master: Master, values: list[str]) -> None:
+        if not is_executable(values[0]):
+            _complain(ctx, f"{what} script seems non existing or non executable.")
+        setattr(master, attribute, values[0])
 
-
-def _set_notification_script(ctx: Context, master: Master, values: list[str]) -> None:
-    if not is_executable(values[0]):
-        _complain(ctx, "Notification script seems non existing or non executable.")
-    master.notification_script = values[0]
-
-
-def _set_reconfig_script(ctx: Context, master: Master, values: list[str]) -> None:
-    if not is_executable(values[0]):
-        _complain(ctx, "Client reconfiguration script seems non existing or non executable.")
-    master.client_reconfig_script = values[0]
+    return set_script
 
 
 def is_executable(path: str) -> bool:
@@ -178,21 +166,9 @@ def is_executable(path: str) -> bool:
     return "\0" not in path and os.access(path, os.X_OK)
 
 
-def _set_auth_pass(_ctx: Context, master: Master, values: list[str]) -> None:
-    master.auth_pass = values[0]
-
-
-def _set_auth_user(_ctx: Context, master: Master, values: list[str]) -> None:
-    master.auth_user = values[0]
-
-
 def _set_config_epoch(ctx: Context, master: Master, values: list[str]) -> None:
     master.config_epoch = leading_integer(values[0])
     ctx.state.current_epoch = max(ctx.state.current_epoch, master.config_epoch)
-
-
-def _set_leader_epoch(_ctx: Context, master: Master, values: list[str]) -> None:
-    master.leader_epoch = leading_integer(values[0])
 
 
 def _add_known_replica(ctx: Context, master: Master, values: list[str]) -> None:
@@ -213,29 +189,23 @@ def _rename_command(ctx: Context, master: Master, values: list[str]) -> None:
     master.renamed_commands[old.lower()] = old, new
 
 
-def _set_reboot_down_after(_ctx: Context, master: Master, values: list[str]) -> None:
-    if leading_integer(values[0]) < 0:
-        raise ConfigError("negative time parameter.")
-    master.reboot_down_after_ms = leading_integer(values[0])
-
-
 _OF_MASTER: Final[dict[str, tuple[int, Callable[[Context, Master, list[str]], None]]]] = {
     "down-after-milliseconds": (2, _set_down_after),
-    "crash-timeout": (2, _set_crash_timeout),
-    "failover-timeout": (2, _set_failover_timeout),
-    "parallel-syncs": (2, _set_parallel_syncs),
-    "notification-script": (2, _set_notification_script),
-    "client-reconfig-script": (2, _set_reconfig_script),
-    "auth-pass": (2, _set_auth_pass),
-    "auth-user": (2, _set_auth_user),
+    "crash-timeout": (2, _of_master("crash_timeout_ms", _not_negative)),
+    "failover-timeout": (2, _of_master("failover_timeout_ms", _positive)),
+    "parallel-syncs": (2, _of_master("parallel_syncs", leading_integer)),
+    "notification-script": (2, _script("notification_script", "Notification")),
+    "client-reconfig-script": (2, _script("client_reconfig_script", "Client reconfiguration")),
+    "auth-pass": (2, _of_master("auth_pass", str)),
+    "auth-user": (2, _of_master("auth_user", str)),
     "config-epoch": (2, _set_config_epoch),
-    "leader-epoch": (2, _set_leader_epoch),
+    "leader-epoch": (2, _of_master("leader_epoch", leading_integer)),
     "known-slave": (3, _add_known_replica),
     "known-replica": (3, _add_known_replica),
     "known-sentinel": (4, _add_known_sentinel),
     "rename-command": (3, _rename_command),
-    "master-reboot-down-after-period": (2, _set_reboot_down_after),
-    "primary-reboot-down-after-period": (2, _set_reboot_down_after),
+    "master-reboot-down-after-period": (2, _of_master("reboot_down_after_ms", _not_negative)),
+    "primary-reboot-down-after-period": (2, _of_master("reboot_down_after_ms", _not_negative)),
 }
 """Directives about one master: number of arguments with the master's name, and the function for the other arguments."""
 

@@ -22,7 +22,7 @@ from cluster.base.net.hosts import is_announceable
 from cluster.base.settings import encode_text
 from cluster.sentinel import election, failover, instances
 from cluster.sentinel.context import AddressError, Context
-from cluster.sentinel.directives import is_executable
+from cluster.sentinel.directives import is_executable, setter
 from cluster.sentinel.effects import Level
 from cluster.sentinel.state import Flag, Master, SentinelState, Timings
 from cluster.store.keyspace.glob import matches
@@ -127,13 +127,16 @@ class Operations:
             option, more = words[position], len(words) - position - 1
             count, change = _OPTIONS.get(option.lower(), (0, None))
             if change is None or more < count:
-                raise CommandError(b"ERR Unknown option or number of arguments for SENTINEL SET '%b'" % _encode(option))
+                raise CommandError(
+                    b"ERR Unknown option or number of arguments for SENTINEL SET '%b'" % encode_text(option)
+                )
             values = list(words[position + 1 : position + 1 + count])
             try:
                 change(self._ctx, master, values)
             except _BadValue as refusal:
                 raise CommandError(
-                    b"ERR Invalid argument '%b' for SENTINEL SET '%b'" % (_encode(str(refusal)), _encode(option))
+                    b"ERR Invalid argument '%b' for SENTINEL SET '%b'"
+                    % (encode_text(str(refusal)), encode_text(option))
                 ) from None
             self._ctx.needs_save = True
             shown = ["******"] if option.lower() == "auth-pass" else values
@@ -154,9 +157,9 @@ class Operations:
         changes: dict[str, str] = {}
         for option, value in zip_longest(words[::2], words[1::2]):
             if option.lower() in changes:
-                raise CommandError(b"ERR Duplicate argument '%b' to SENTINEL CONFIG SET" % _encode(option))
+                raise CommandError(b"ERR Duplicate argument '%b' to SENTINEL CONFIG SET" % encode_text(option))
             if value is None and option.lower() in options:
-                raise CommandError(b"ERR Missing argument '%b' value" % _encode(option))
+                raise CommandError(b"ERR Missing argument '%b' value" % encode_text(option))
             _change_global(trial, option, value, options)
             changes[option.lower()] = value
         return changes
@@ -175,13 +178,14 @@ class Operations:
             name = option.lower().replace("-", "_")
             if "_" in option or name not in attrs.fields_dict(Timings) or position + 1 == len(words):
                 raise CommandError(
-                    b"ERR Unknown option or number of arguments for SENTINEL DEBUG '%b'" % _encode(option)
+                    b"ERR Unknown option or number of arguments for SENTINEL DEBUG '%b'" % encode_text(option)
                 )
             try:
                 setattr(timings, name, _positive(words[position + 1]))
             except _BadValue as refusal:
                 raise CommandError(
-                    b"ERR Invalid argument '%b' for SENTINEL DEBUG '%b'" % (_encode(str(refusal)), _encode(option))
+                    b"ERR Invalid argument '%b' for SENTINEL DEBUG '%b'"
+                    % (encode_text(str(refusal)), encode_text(option))
                 ) from None
 
 
@@ -189,12 +193,8 @@ class _BadValue(Exception):
     """The error for a value that an option does not accept."""
 
 
-def _encode(text: str) -> bytes:
-    return encode_text(text)
-
-
 def _integer(value: str, low: int) -> int:
-    number = parse_int64(_encode(value))
+    number = parse_int64(encode_text(value))
     if number is None or number < low:
         raise _BadValue(value)
     return number
@@ -279,35 +279,19 @@ def _set_announce_port(state: SentinelState, value: str) -> None:
     state.announce_port = port
 
 
-def _set_resolves_hostnames(state: SentinelState, value: str) -> None:
-    state.resolves_hostnames = _yes_no(value)
-
-
-def _set_announces_hostnames(state: SentinelState, value: str) -> None:
-    state.announces_hostnames = _yes_no(value)
-
-
 def _set_announce_ip(state: SentinelState, value: str) -> None:
     if not is_announceable(value):
         raise _BadValue(value)
     state.announce_ip = value
 
 
-def _set_auth_user(state: SentinelState, value: str) -> None:
-    state.auth_user = value
-
-
-def _set_auth_pass(state: SentinelState, value: str) -> None:
-    state.auth_pass = value
-
-
 _GLOBAL_OPTIONS: Final[dict[str, Callable[[SentinelState, str], None]]] = {
-    "resolve-hostnames": _set_resolves_hostnames,
-    "announce-hostnames": _set_announces_hostnames,
+    "resolve-hostnames": setter("resolves_hostnames", _yes_no),
+    "announce-hostnames": setter("announces_hostnames", _yes_no),
     "announce-ip": _set_announce_ip,
     "announce-port": _set_announce_port,
-    "sentinel-user": _set_auth_user,
-    "sentinel-pass": _set_auth_pass,
+    "sentinel-user": setter("auth_user"),
+    "sentinel-pass": setter("auth_pass"),
 }
 
 
@@ -321,12 +305,12 @@ def _change_global(
 ) -> None:
     change = options.get(option.lower())
     if change is None:
-        raise CommandError(b"ERR Invalid argument '%b' to SENTINEL CONFIG SET" % _encode(option))
+        raise CommandError(b"ERR Invalid argument '%b' to SENTINEL CONFIG SET" % encode_text(option))
     try:
         change(state, value)
     except _BadValue:
         raise CommandError(
-            b"ERR Invalid value '%b' to SENTINEL CONFIG SET '%b'" % (_encode(value), _encode(option))
+            b"ERR Invalid value '%b' to SENTINEL CONFIG SET '%b'" % (encode_text(value), encode_text(option))
         ) from None
 
 
