@@ -48,7 +48,6 @@ def _word(text: str) -> bytes:
 class SavePoints(ValueType):
     """``save <seconds> <changes> ...``, or ``save ""`` for none. The loader adds up repeated lines."""
 
-    __slots__ = ()
     takes_many = True
     label = "pairs of seconds and changes"
 
@@ -84,7 +83,6 @@ class SavePoints(ValueType):
 class OutputBufferLimits(ValueType):
     """``client-output-buffer-limit <class> <hard> <soft> <seconds> ...``; other classes keep their limits."""
 
-    __slots__ = ()
     takes_many = True
     label = "class, hard limit, soft limit, seconds"
 
@@ -130,7 +128,6 @@ class OutputBufferLimits(ValueType):
 class OomScores(ValueType):
     """``oom-score-adj-values <master> <replica> <child>``."""
 
-    __slots__ = ()
     takes_many = True
     label = "three integers"
 
@@ -157,7 +154,6 @@ _EVENT_LETTERS = {"A": NOTIFY_ALL, **EVENT_CLASSES, **_EVENT_TARGETS}
 class EventClasses(ValueType):
     """``notify-keyspace-events <letters>``."""
 
-    __slots__ = ()
     label = "letters of Ag$lshzxeKEtmdn"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> int:
@@ -188,7 +184,6 @@ class EventClasses(ValueType):
 class Addresses(ValueType):
     """``bind <address> ...``; with one empty argument, or none, the server listens nowhere."""
 
-    __slots__ = ()
     takes_many = True
     label = "addresses"
 
@@ -211,7 +206,6 @@ class Addresses(ValueType):
 class Members(ValueType):
     """``cluster-members <host>:<port> ...``; commas separate too, and one empty argument stands for none."""
 
-    __slots__ = ()
     takes_many = True
     label = "host:port of each node"
 
@@ -237,7 +231,6 @@ class Members(ValueType):
 class Master(ValueType):
     """``replicaof <host> <port>`` or ``replicaof no one``."""
 
-    __slots__ = ()
     takes_many = True
     label = "host and port"
 
@@ -265,7 +258,6 @@ class Master(ValueType):
 class Percentiles(ValueType):
     """``latency-tracking-info-percentiles <percentile> ...``; one empty argument stands for none."""
 
-    __slots__ = ()
     takes_many = True
     label = "percentiles"
 
@@ -292,7 +284,6 @@ class Percentiles(ValueType):
 class Directory(ValueType):
     """``dir <path>``. Config enters the directory, and refuses the value if that fails."""
 
-    __slots__ = ()
     label = "path"
 
     def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> str:

@@ -47,18 +47,6 @@ def _starting() -> str:
 class Log:
     """The log of one server."""
 
-    __slots__ = (
-        "_now_us",
-        "_said_once",
-        "_second",
-        "_second_text",
-        "_settings",
-        "_syslog",
-        "main_pid",
-        "on_line",
-        "role",
-    )
-
     def __init__(
         self, settings: Settings, role: Callable[[], str] = _starting, now_us: Callable[[], int] = clock.system_unix_us
     ) -> None:

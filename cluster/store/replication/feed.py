@@ -372,7 +372,7 @@ class ReplicationFeed:
 
     def add(self, replica: Replica) -> None:
         self.replicas.append(replica)
-        self._refresh_active()
+        self.refresh_active()
 
     def remove(self, replica: Replica, now_ms: int) -> None:
         """Remove a replica whose connection was closed, or that did not become a replica."""
@@ -389,7 +389,7 @@ class ReplicationFeed:
         if not self.replicas:
             self.no_replicas_since_ms = now_ms
         self.refresh_good_replicas(now_ms)
-        self._refresh_active()
+        self.refresh_active()
 
     def keep_unconfirmed(self) -> None:
         """Keep the writes that no replica has confirmed, up to KEPT_BYTES_MAX: they are lost if one has taken over."""
@@ -435,7 +435,7 @@ class ReplicationFeed:
         """Start storing the stream, from the next byte on."""
         if self.backlog is None:
             self.backlog = Backlog.starting_after(self.state.master_repl_offset, self.settings.repl_backlog_size)
-            self._refresh_active()
+            self.refresh_active()
 
     def free_backlog(self) -> None:
         """Stop storing the stream. No replica may be reading it."""
@@ -444,7 +444,7 @@ class ReplicationFeed:
         self.stop_retention()
         for replica in self.replicas:
             replica.cursor = None
-        self._refresh_active()
+        self.refresh_active()
 
     @property
     def buffer_bytes(self) -> int:
@@ -482,11 +482,8 @@ class ReplicationFeed:
         if self.backlog is not None:
             self.backlog.resize(self.settings.repl_backlog_size, self._first_needed())
 
-    def role_changed(self) -> None:
-        """Update ``active`` after ``state.is_replica`` has changed."""
-        self._refresh_active()
-
-    def _refresh_active(self) -> None:
+    def refresh_active(self) -> None:
+        """Update ``active`` after a change of the backlog or of ``state.is_replica``."""
         active = self.backlog is not None and not self.state.is_replica
         if active != self.active:
             self.active = active
