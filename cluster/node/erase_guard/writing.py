@@ -26,7 +26,6 @@ class Writing:
 
     def __init__(self, server: Server, path: str, slots: tuple[int, ...]) -> None:
         """Fork the child. Raises OSError."""
-        self._server = server
         self.path = path
         # The file names no position in a stream or a durable shard: a node that loads it has a backup.
         options = server.saving.saver.options(

@@ -96,7 +96,6 @@ class ChildProcess:
 
     pid: int
     kind: ChildKind
-    started_ms: int
     fork_us: int
     """The time for which fork() blocked the server."""
     report_fd: int
@@ -292,7 +291,6 @@ def fork_child(
     return ChildProcess(
         pid=pid,
         kind=kind,
-        started_ms=started_us // 1000,
         fork_us=clock.monotonic_us() - started_us,
         report_fd=read_end,
         keys_total=keys_total,
