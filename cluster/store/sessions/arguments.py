@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 from typing import Final
 
 from cluster.base import errors
@@ -103,7 +104,9 @@ def strtod(text: bytes) -> float | None:
         return None
     try:
         value = float.fromhex(text.decode()) if b"x" in text or b"X" in text else float(text)
-    except OverflowError:
+    except OverflowError:  # Python raises it before it has read the whole text.
+        if not re.fullmatch(rb"(?i)\s*[+-]?0x[0-9a-f.]+(p[+-]?[0-9]+)?", text):
+            return None
         return -math.inf if text.lstrip().startswith(b"-") else math.inf
     except ValueError:
         return None
