@@ -58,7 +58,7 @@ from benchmarks.support import headlines, report
 from benchmarks.support.figures import Progress, Section, save
 from tests.support.real_servers import real_redis_missing
 
-PUBLISHED: Final = (*report.PARTS, other_tools.NAME)
+PUBLISHED: Final = report.PARTS
 
 
 def main() -> int:
@@ -106,10 +106,9 @@ def main() -> int:
 
 
 def write_pages() -> None:
-    """Write the saved figures into RESULTS.md, README.md and the manual."""
+    """Write the saved figures into RESULTS.md and README.md."""
     report.write_results()
     headlines.write_readme()
-    other_tools.write_page()
 
 
 def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:

@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from benchmarks import many_nodes, other_tools
+from benchmarks import many_nodes
 from benchmarks.__main__ import PUBLISHED, measurements
 from benchmarks.full_load import pause_and_loss
 from benchmarks.support import headlines, report
@@ -34,12 +34,6 @@ def test_the_peer_of_every_row_in_the_readme_is_valkey() -> None:
     """`key-memory` compares with whichever server needs least, so a new run could change its peer."""
     for _, name, row_name in headlines.SHOWN:
         assert report.VALKEY in report.peer_of(name, saved_row(name, row_name)[1]), row_name
-
-
-def test_the_comparison_of_tools_shows_the_saved_figures() -> None:
-    page = other_tools.PAGE.read_text()
-
-    assert page == other_tools.updated(page), ADVICE
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from benchmarks import many_nodes
+from benchmarks import many_nodes, other_tools
 from benchmarks.support import pythons
 from benchmarks.support.chart import chart
 from benchmarks.support.figures import (
@@ -109,7 +109,8 @@ SHOWN: Final = {
     ),
 }
 """The rows under each heading: their text, their file, and their name in this file. Braces name a note of the row."""
-PARTS: Final = (*dict.fromkeys(name for rows in SHOWN.values() for _, name, _ in rows), "many-nodes")
+OWN_TABLES: Final = {"many-nodes": many_nodes.page, other_tools.NAME: other_tools.page}
+PARTS: Final = (*dict.fromkeys(name for rows in SHOWN.values() for _, name, _ in rows), *OWN_TABLES)
 """The parts of the benchmarks that RESULTS.md shows."""
 
 REDIS: Final = "Redis 7.0"
@@ -192,8 +193,7 @@ def results() -> str:
         if measured := [_columns(text, name, row_name) for text, name, row_name in rows if is_saved(name, row_name)]:
             tables.append(f"\n## {heading}\n\n{_captioned_table(measured)}")
     names = [name for name in PARTS if (RESULTS / f"{name}.json").exists()]
-    if "many-nodes" in names:
-        tables.append(many_nodes.page(saved("many-nodes")))
+    tables += [page(saved(name)) for name, page in OWN_TABLES.items() if name in names]
     return "".join([HEAD.format(versions=versions(names)), *tables, METHOD, *_methods(names), *_machines(names)])
 
 
