@@ -54,9 +54,10 @@ def test_text_without_a_mark_stays_as_it_is() -> None:
         assert normalized_text(text) == text
 
 
-def test_truncated_utf_16_is_refused(tmp_path: Path) -> None:
+@pytest.mark.parametrize("password", ["secret", "café"])
+def test_truncated_utf_16_is_refused(password: str, tmp_path: Path) -> None:
     path = tmp_path / "file"
-    path.write_bytes("user alice on >secret".encode("utf-16")[:-1])
+    path.write_bytes(f"user alice on >{password}".encode("utf-16")[:-1])
 
     with pytest.raises(OSError, match="text is truncated"):
         config_file.read(str(path))
