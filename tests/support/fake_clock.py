@@ -17,7 +17,7 @@ MONOTONIC_START_MS = 1_000_000
 
 
 class FakeClock:
-    """The replacement for the functions of `cluster.clock.SOURCE`."""
+    """The replacement for the functions of `cluster.base.clock.SOURCE`."""
 
     def __init__(self) -> None:
         self._passed_ns = 0
