@@ -174,6 +174,23 @@ def test_fix_gives_up_the_keys_of_a_lost_disk_and_lets_its_replacement_join() ->
     assert node.state.myself.slot_count > 5000
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("loss", "remedy"),
+    [
+        ("erase node0 r", "take-advice"),
+        ("erase node0", "take-advice"),
+        ("erase node0", "wait 2000; send r CLUSTER FAILOVER FORCE; heal"),  # The advice of doctor.
+    ],
+)
+def test_a_lost_disk_beside_an_empty_replica_awaits_the_operator_whose_advice_works(loss: str, remedy: str) -> None:
+    world = formed(6, 1, appendonly=False, save="3600 1")
+    perform(world, f"name replica-of-node0 =r; cut-power node0 r; {loss}; start node0 r")
+    await_reason(world.nodes[0], "fix --fix-with-unreachable-masters")
+
+    perform(world, f"{remedy}; expect node0 r in-shard-with-slots")
+
+
 @pytest.mark.ci
 def test_a_master_without_replica_and_persistence_takes_its_slots_again_and_its_former_self_keeps_its_keys() -> None:
     world = formed(3, 0, appendonly=False, save="")
