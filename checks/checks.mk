@@ -111,4 +111,5 @@ test-sanitizer: $(VENV)/.development
 	CC="gcc -g -fsanitize=address" LD_PRELOAD="$$(gcc -print-file-name=libasan.so) $$(gcc -print-file-name=libstdc++.so)" \
 		ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc $(BIN)/python -m pytest --capture=sys --hypothesis-profile=quick \
 		tests/base/native tests/store/keyspace/test_packed.py tests/store/persistence/test_kernel.py tests/store/persistence/test_lzf.py \
+		tests/commands/test_existence.py tests/node/migration/test_import_stream.py \
 		tests/store/scripting/test_libraries_in_c.py tests/store/scripting/test_json_in_c.py tests/store/scripting/test_script_sandbox.py $(PYTEST_ARGS)

@@ -128,7 +128,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         Step("pythons", f"{_WITH_PYPI}{SCRIPTS}/test-pythons", (f"{SCRIPTS}/test-pythons",)),
         Step("newest", f"{_WITH_PYPI}{SCRIPTS}/test-newest", _ALL_TESTS),
         Step("platforms", f"{types_for_macos} && {SCRIPTS}/test-platforms", (f"{SCRIPTS}/test-platforms",)),
-        Step("sanitizer", "make test-sanitizer", (*_TESTS_OF_C, "tests/store/keyspace/", "tests/store/scripting/")),
+        Step("sanitizer", "make test-sanitizer", (*_TESTS_OF_C, "tests/store/", "tests/commands/", "tests/node/")),
         Step("clients", f"{_WITH_PYPI}make test-clients ONLY=pypi", ("tests/clients/", SIMULATOR, *_MANUAL)),
         Step("clients-npm", f"{SCRIPTS}/reach npm && make test-clients ONLY=npm", ("tests/clients/", *_MANUAL)),
         Step("fuzz", f"{_WITH_WHEEL}{fuzz}", ("tests/fuzz/",)),
