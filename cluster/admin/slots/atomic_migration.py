@@ -83,6 +83,8 @@ class Shard:
 
     master: ClusterNode
     members: list[ClusterNode]
+    slots: frozenset[int] = frozenset()
+    """The slots with which its master was last seen. They identify a successor, because Redis has no shard ids."""
 
     @classmethod
     def around(cls, view: ClusterView, node: ClusterNode) -> Shard:
@@ -298,16 +300,33 @@ class AtomicMigration:
 
     def _find_master(self, shard: Shard) -> bool:
         """Ask the members of a shard for their roles. Return whether the shard has a master."""
+        shard.slots = frozenset(shard.master.slots) or shard.slots
         answering = [node for node in shard.members if self._refresh(node)]
         if not any(node.is_master for node in answering):
             for witness in self._witnesses(shard, answering):
                 answering += [node for node in shard.members if node not in answering and self._follow(node, witness)]
-        masters = [node for node in answering if node.is_master]
+        masters = self._own_masters(shard, answering)
         if not masters and shard is self.source:  # After giving away its last slot, a shard follows the target.
             masters = [node for node in answering if self.target.has(node.master_id)]
         if masters:
             shard.master = max(masters, key=lambda node: (bool(node.slots), node.config_epoch))
         return bool(masters)
+
+    def _own_masters(self, shard: Shard, answering: list[ClusterNode]) -> list[ClusterNode]:
+        """Return the masters of a shard, and update its members: a replica can change shards, and then be elected."""
+        masters = [node for node in answering if node.is_master]
+        own_slots = shard.slots or (self.slots if self._starts or self._name else set())
+        for node in list(masters):
+            if node is not shard.master and node.slots and node.slots.isdisjoint(own_slots):
+                masters.remove(node)
+                shard.members.remove(node)
+        followed = {node.master_id for node in answering}
+        for node in () if masters else self.view.nodes:
+            is_new = node.node_id in followed and node not in (*self.source.members, *self.target.members)
+            if is_new and self._refresh(node) and not node.slots.isdisjoint(own_slots):
+                masters.append(node)
+                shard.members.append(node)
+        return masters
 
     def _witnesses(self, shard: Shard, answering: list[ClusterNode]) -> list[ClusterNode]:
         """Return a few nodes to ask for the addresses of unresponsive members.
