@@ -46,6 +46,12 @@ def put_back(node: Node, part: str = "folder") -> None:
     _replace(node, files, part)
 
 
+def put_back_after_shutdown(node: Node) -> None:
+    """Give a node the copy of its data, unless it has crashed: a durable shard's member could not detect that."""
+    if node.process.exit_code == 0:
+        put_back(node, "data")
+
+
 def erase(node: Node, part: str = "folder") -> None:
     """Delete the ``folder`` of a node, or only its ``data``."""
     _replace(node, {}, part)
@@ -76,5 +82,6 @@ STEPS: Final[Steps] = {
     "tear-file": for_each(tear_file),
     "copy-folder": for_each(copy_directory),
     "put-back": for_each(put_back),
+    "put-back-after-shutdown": for_each(put_back_after_shutdown),
     "erase": for_each(erase),
 }
