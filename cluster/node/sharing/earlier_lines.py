@@ -44,7 +44,13 @@ class EarlierLines:
             seen |= entries - {b""}
         if has_news:
             self._text = b"".join(b"%b %b\n" % (name, one) for name, seen in self._seen.items() for one in sorted(seen))
-            with contextlib.suppress(OSError), Replacement(self._path, f"{self._path}.tmp", has_secrets=True) as file:
+            self.save_as(self._path)
+
+    def save_as(self, path: str) -> None:
+        """Write the file, which has this path from now on."""
+        self._path = path
+        if self._text:
+            with contextlib.suppress(OSError), Replacement(path, f"{path}.tmp", has_secrets=True) as file:
                 file.write(self._text)
 
     def is_edit(self, name: bytes, version: Version, line: bytes) -> bool:
