@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -72,7 +73,8 @@ def run_script(directory: Path, *words: str, **variables: str) -> subprocess.Com
     cli = directory / "redis-cluster-cli"
     cli.write_text('#!/bin/sh\necho "$*"\n')
     cli.chmod(0o755)
-    environment = {"PATH": f"{directory}:{os.environ['PATH']}", "TMPDIR": str(directory), **variables}
+    path = f"{directory}:{Path(sys.executable).parent}:{os.environ['PATH']}"  # Its helper needs this Python.
+    environment = {"PATH": path, "TMPDIR": str(directory), **variables}
     return subprocess.run(
         ["sh", SCRIPT, *words], env=environment, capture_output=True, text=True, check=False, timeout=60
     )
