@@ -1,88 +1,41 @@
 """The plan of a hand-over: pairs of old and new nodes, grouped by shard.
 
-Every new node replaces exactly one old node. A shard has a successor if and only if its master is replaced.
+Every new node replaces exactly one old node. Nodes are given by id, and a shard by the id of its master.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-import attrs
+from collections import defaultdict
+from collections.abc import Mapping
 
 from cluster.admin.nodes.versions import is_redis_from, is_valkey, release
 
 
-@attrs.frozen
-class Member:
-    """A node of the cluster, with the fields that the plan needs."""
-
-    node_id: str
-    host: str
-    master_id: str | None  # None for a master.
-
-    @property
-    def shard_id(self) -> str:
-        """The id of the shard's master, which identifies the shard."""
-        return self.master_id or self.node_id
-
-
-@attrs.frozen
-class Newcomer:
-    """A new node, which replaces another one."""
-
-    node_id: str
-    host: str
-    replica_priority: int = 0
-
-
-@attrs.frozen
-class Replacement:
-    """An old node and the new node that replaces it."""
-
-    old_id: str
-    new_id: str
-
-
-@attrs.frozen
-class ShardHandOver:
-    """The replacements within one shard."""
-
-    master_id: str
-    successor_id: str | None  # The new node that becomes master; None: the master stays.
-    replacements: tuple[Replacement, ...]
-
-
-def pair_nodes(old: Sequence[Member], new: Sequence[Newcomer]) -> list[Replacement]:
-    """Choose a new node for every old one; both lists are equally long.
+def pair_nodes(shard_of: Mapping[str, str], priorities: Mapping[str, int], hosts: Mapping[str, str]) -> dict[str, str]:
+    """Choose a new node for every old one. ``shard_of`` has the old nodes, and ``priorities`` as many new ones.
 
     The order of preference: a host that no other replacement of the shard is on, the old node's own host, the order
     in which the new nodes were given. Masters choose first, among the nodes with the lowest replica priority.
     """
-    assert len(old) == len(new), "the caller compares the numbers"
-    free = list(new)
-    hosts_of_shard: dict[str, set[str]] = {}
-    chosen: dict[str, Replacement] = {}
-    for member in sorted(old, key=lambda member: member.master_id is not None):
-        used = hosts_of_shard.setdefault(member.shard_id, set())
-        lowest = min(newcomer.replica_priority for newcomer in free)
-        candidates = [newcomer for newcomer in free if member.master_id or newcomer.replica_priority == lowest]
-        best = min(candidates, key=lambda newcomer: (newcomer.host in used, newcomer.host != member.host))
-        free.remove(best)
-        used.add(best.host)
-        chosen[member.node_id] = Replacement(member.node_id, best.node_id)
-    return [chosen[member.node_id] for member in old]
+    assert len(shard_of) == len(priorities), "the caller compares the numbers"
+    free = dict(priorities)
+    hosts_of_shard: dict[str, set[str]] = defaultdict(set)
+    chosen: dict[str, str] = {}
+    for old in sorted(shard_of, key=lambda old: shard_of[old] != old):
+        used, lowest = hosts_of_shard[shard_of[old]], min(free.values())
+        candidates = [new for new, priority in free.items() if shard_of[old] != old or priority == lowest]
+        best = chosen[old] = min(candidates, key=lambda new: (hosts[new] in used, hosts[new] != hosts[old]))
+        del free[best]
+        used.add(hosts[best])
+    return {old: chosen[old] for old in shard_of}
 
 
-def plan_shards(members: Sequence[Member], replacements: Sequence[Replacement]) -> list[ShardHandOver]:
-    """Group the replacements by shard, in the order of their masters in ``members``."""
-    shard_of = {member.node_id: member.shard_id for member in members}
-    shards: list[ShardHandOver] = []
-    for master_id in dict.fromkeys(member.shard_id for member in members):
-        within = tuple(one for one in replacements if shard_of[one.old_id] == master_id)
-        if within:
-            successor_id = next((one.new_id for one in within if one.old_id == master_id), None)
-            shards.append(ShardHandOver(master_id, successor_id, within))
-    return shards
+def plan_shards(shard_of: Mapping[str, str], replacements: Mapping[str, str]) -> dict[str, list[str]]:
+    """Return the new nodes of each shard that gets some, in the order of the shards in ``shard_of``."""
+    shards: dict[str, list[str]] = {master: [] for master in shard_of.values()}
+    for old, new in replacements.items():
+        shards[shard_of[old]].append(new)
+    return {master: new_nodes for master, new_nodes in shards.items() if new_nodes}
 
 
 def needs_bridge(old_info: dict[str, str], new_info: dict[str, str]) -> bool:

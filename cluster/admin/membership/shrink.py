@@ -196,7 +196,7 @@ class _Shrinking:
         self._nodes = {node.node_id: node for node in view.nodes}
         self._leaving = [node for node in leaving if node.node_id in self._nodes]
         self._staying = [node for node in view.nodes if node not in leaving]
-        self._hand_over = HandOver(context, list(view.nodes), [], [], [], may_evict=may_evict)
+        self._hand_over = HandOver(context, list(view.nodes), may_evict=may_evict)
 
     def execute(self, halfway: Sequence[ClusterNode], moving: MigrationOptions) -> None:
         """Execute all steps. ``halfway`` are the nodes that an earlier run has reset."""

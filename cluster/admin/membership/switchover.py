@@ -254,7 +254,7 @@ def _execute(context: Context, view: ClusterView, moves: Mapping[ClusterNode, Cl
 def promote(context: Context, view: ClusterView, replica: ClusterNode, master: ClusterNode) -> None:
     """Let a replica that is in sync take over, and wait until all nodes know the new owner of the slots."""
     _require_electable(view, master)  # Earlier checks may be outdated.
-    HandOver(context, view.nodes, [], [], []).promote(replica, master)
+    HandOver(context, view.nodes).promote(replica, master)
 
 
 def _wait_for_roles(context: Context, view: ClusterView, master: ClusterNode, former: ClusterNode) -> None:

@@ -10,13 +10,7 @@ from cluster.admin.connection import ErrorReply
 from cluster.admin.errors import AdminError, Refused
 from cluster.admin.inspection.check import run_check
 from cluster.admin.membership.hand_over import SyncWatch, hand_over
-from cluster.admin.membership.hand_over_plan import (
-    Member,
-    Newcomer,
-    Replacement,
-    pair_nodes,
-    plan_shards,
-)
+from cluster.admin.membership.hand_over_plan import pair_nodes, plan_shards
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import FakeUser, person_at
@@ -350,26 +344,24 @@ def test_a_damaged_cluster_is_refused() -> None:
 
 
 def test_a_master_and_its_replica_go_to_different_hosts() -> None:
-    old = [Member("a", "h1", None), Member("b", "h2", None), Member("a2", "h2", "a"), Member("b2", "h1", "b")]
-    new = [Newcomer("1", "x"), Newcomer("2", "x"), Newcomer("3", "y"), Newcomer("4", "y")]
-    host = {one.node_id: one.host for one in new}
-    place = {one.old_id: host[one.new_id] for one in pair_nodes(old, new)}
+    hosts = {"a": "h1", "b": "h2", "a2": "h2", "b2": "h1", "1": "x", "2": "x", "3": "y", "4": "y"}
+    pairs = pair_nodes({"a": "a", "b": "b", "a2": "a", "b2": "b"}, dict.fromkeys("1234", 0), hosts)
+    place = {old: hosts[new] for old, new in pairs.items()}
 
     assert place["a"] != place["a2"]
     assert place["b"] != place["b2"]
 
 
 def test_a_new_node_on_the_same_host_is_preferred() -> None:
-    old = [Member("a", "h1", None), Member("b", "h2", None)]
+    hosts = {"a": "h1", "b": "h2", "1": "h1", "2": "h2"}
 
-    assert pair_nodes(old, [Newcomer("2", "h2"), Newcomer("1", "h1")]) == [Replacement("a", "1"), Replacement("b", "2")]
+    assert pair_nodes({"a": "a", "b": "b"}, {"2": 0, "1": 0}, hosts) == {"a": "1", "b": "2"}
 
 
-def test_a_shard_has_a_successor_only_if_its_master_goes() -> None:
-    members = [Member("a", "", None), Member("b", "", None), Member("a2", "", "a"), Member("b2", "", "b")]
-    shards = plan_shards(members, [Replacement("b2", "1"), Replacement("a2", "2"), Replacement("a", "3")])
+def test_the_plan_has_only_the_shards_with_new_nodes_in_the_order_of_their_masters() -> None:
+    shards = plan_shards({"a": "a", "b": "b", "c": "c", "a2": "a", "b2": "b"}, {"b2": "1", "a2": "2", "a": "3"})
 
-    assert [(shard.master_id, shard.successor_id) for shard in shards] == [("a", "3"), ("b", None)]
+    assert list(shards.items()) == [("a", ["2", "3"]), ("b", ["1"])]
 
 
 # Copying
@@ -409,11 +401,11 @@ def test_a_sync_that_fails_again_and_again_is_given_up() -> None:
 
 
 def test_the_new_node_with_the_lowest_priority_replaces_the_master() -> None:
-    old = [Member("master", "a", None), Member("replica", "b", "master")]
+    hosts = {"master": "a", "replica": "b", "far": "a", "near": "b"}
 
-    pairs = pair_nodes(old, [Newcomer("far", "a", 10), Newcomer("near", "b", 0)])
+    pairs = pair_nodes({"master": "master", "replica": "master"}, {"far": 10, "near": 0}, hosts)
 
-    assert [pair.new_id for pair in pairs] == ["near", "far"]
+    assert pairs == {"master": "near", "replica": "far"}
 
 
 @pytest.mark.parametrize(
