@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
 from typing import Final, NamedTuple, TypeAlias, TypeVar
 
 from cluster.admin.cli_context import Context
@@ -28,40 +27,31 @@ _SYNCS: Final = {"no": 0, "everysec": 1, "always": 2}
 _ALL_EVENTS: Final = "g$lshzxetd"
 _IN_INFO: Final = ("appendonly", "appendfsync", "save", "maxmemory", "maxmemory-policy")
 """Only Hashslot shows ``appendfsync`` and ``save``."""
-_PROTECTIONS: Final = (
-    "stop-writes-on-bgsave-error",
-    "replica-ignore-maxmemory",
-    "cluster-allow-reads-when-down",
-    "cluster-allow-pubsubshard-when-down",
-)
-
-
-def _is_on(name: str, settings: Settings) -> bool:
-    return settings[name] == "yes"
-
-
-def _number(name: str, settings: Settings) -> int:
-    return int(settings[name])
-
-
-def _never_evicts(settings: Settings) -> bool:
-    return settings.get("maxmemory") == "0" or settings.get("maxmemory-policy") == "noeviction"
-
-
-_SAFETY: Final[Mapping[str, Callable[[Settings], int]]] = {
-    "appendonly": lambda settings: settings["appendonly"] == "yes",
-    "appendfsync": lambda settings: _SYNCS.get(settings["appendfsync"], 0) * (settings.get("appendonly") == "yes"),
-    "save": lambda settings: bool(settings["save"]) or settings.get("appendonly") == "yes",
-    "save-lost-writes": lambda settings: settings["save-lost-writes"] == "yes",
-    "min-replicas-to-write": lambda settings: int(settings["min-replicas-to-write"]),
-    "maxmemory": _never_evicts,
-    "maxmemory-policy": _never_evicts,
-    "no-appendfsync-on-rewrite": lambda settings: settings["no-appendfsync-on-rewrite"] == "no",
-    "cluster-require-full-coverage": lambda settings: settings["cluster-require-full-coverage"] == "no",
-    **{name: partial(_is_on, name) for name in _PROTECTIONS},
-    **{name: partial(_number, name) for name in ("proto-max-bulk-len", "client-query-buffer-limit")},
+_SAFER_VALUES: Final = {
+    "appendonly": "yes",
+    "no-appendfsync-on-rewrite": "no",
+    "save-lost-writes": "yes",
+    "stop-writes-on-bgsave-error": "yes",
+    "replica-ignore-maxmemory": "yes",
+    "cluster-require-full-coverage": "no",
+    "cluster-allow-reads-when-down": "yes",
+    "cluster-allow-pubsubshard-when-down": "yes",
 }
-"""The directives that keep data or let requests succeed. A node with a greater number does that better."""
+
+
+def _safety(name: str, settings: Settings) -> int:
+    """Return how well a node's value keeps data or lets requests succeed; 0 for a directive that does neither."""
+    value, has_aof = settings[name], settings.get("appendonly") == "yes"
+    match name:
+        case "appendfsync":
+            return _SYNCS.get(value, 0) if has_aof else 0
+        case "save":
+            return bool(value) or has_aof
+        case "maxmemory" | "maxmemory-policy":
+            return settings.get("maxmemory") == "0" or settings.get("maxmemory-policy") == "noeviction"
+        case "min-replicas-to-write" | "proto-max-bulk-len" | "client-query-buffer-limit":
+            return int(value)
+    return value == _SAFER_VALUES.get(name)
 
 
 def _changes_results(name: str, before: Settings, after: Settings) -> bool:
@@ -71,7 +61,7 @@ def _changes_results(name: str, before: Settings, after: Settings) -> bool:
         return not old.isdisjoint("KE") and not old <= new
     if name == "cluster-preferred-endpoint-type" or (name == "maxmemory-policy" and after.get("maxmemory") != "0"):
         return True
-    return name in _SAFETY and _SAFETY[name](after) < _SAFETY[name](before)
+    return _safety(name, after) < _safety(name, before)
 
 
 class Pair(NamedTuple):
@@ -120,7 +110,7 @@ def require_same_persistence(context: Context, master: ClusterNode, successor: C
     """Raise Refused if a member of the cluster that is to replace ``master`` saves less than that node."""
     before, after = _settings_to_compare(context, master, successor)
     known = [name for name in ("appendonly", "appendfsync", "save") if name in before and name in after]
-    if weaker := [name for name in known if _SAFETY[name](after) < _SAFETY[name](before)]:
+    if weaker := [name for name in known if _changes_results(name, before, after)]:
         raise Refused(
             f"[ERR] {successor.address} would replace {master.address}, but has weaker persistence. "
             "Nothing was changed.",
@@ -131,12 +121,8 @@ def require_same_persistence(context: Context, master: ClusterNode, successor: C
 def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> dict[str, str]:
     """Return a description of each directive with which ``new`` loses data or results. Warn of other differences."""
     before, after = _settings_to_compare(context, old, new)
-    differing = [
-        setting.name
-        for setting in SETTINGS
-        if (name := setting.name) in before.keys() & after.keys()
-        and comparable(name, before[name]) != comparable(name, after[name])
-    ]
+    known = [setting.name for setting in SETTINGS if setting.name in before and setting.name in after]
+    differing = [name for name in known if comparable(name, before[name]) != comparable(name, after[name])]
     weaker = {
         name: f"has {name} '{after[name]}' instead of '{before[name]}'"
         for name in differing
@@ -233,9 +219,6 @@ def _settings_of(context: Context, node: ClusterNode) -> Settings:
 
 def _lost_at_restart(old: ClusterNode, new: ClusterNode) -> Iterator[str]:
     """Describe what the new node has only until its next start, unlike the old one. Only Hashslot tells that."""
-    if names := _unsaved(new) - _unsaved(old):
+    after, before = (read_unsaved(node.link) or frozenset() for node in (new, old))
+    if names := (after - before) & {"appendonly", "save", "users"}:
         yield f"would undo its changes of {', '.join(sorted(names))} at a restart, so save them in its configuration"
-
-
-def _unsaved(node: ClusterNode) -> set[str]:
-    return {"appendonly", "save", "users"}.intersection(read_unsaved(node.link) or ())
