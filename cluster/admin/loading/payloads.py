@@ -6,7 +6,7 @@ the target cannot hold raises CannotHold. ``Format.changes`` names what a stream
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from io import BytesIO
 from itertools import chain
 from typing import Any, Final, NamedTuple
@@ -265,54 +265,33 @@ def shape_of(entry: Entry) -> Shape:
     if lacking_feature(code, entry.version) or (module_of(entry) and not added_type_in(entry.body)):
         return Shape("other", entry.size)
     value = _decoded(entry, accepts_damage=True)
-    if isinstance(value, bytes | int):
-        return Shape("string", len(value) if isinstance(value, bytes) else 0)
-    for kind, shape in _SHAPES.items():
-        if isinstance(value, kind):
-            return shape(value)
+    match value:
+        case bytes() | int():
+            return Shape("string", len(value) if isinstance(value, bytes) else 0)
+        case ListValue():
+            size, count = sum(map(len, value)), len(value)
+            if size + 2 * count <= MOST_BYTES:
+                return Shape("small list", size, count)
+            is_packed = count > 2 * NODE_ELEMENTS and size * NODE_ELEMENTS <= NODE_BYTES * count
+            return Shape("packed list" if is_packed else "list", size, count)
+        case HashValue():
+            size = sum(len(field) + len(text) for field, text in value.fields.items())
+            times = len(value.times) if isinstance(value, ExpiringHash) else 0
+            return Shape("small hash" if value.is_compact and size <= MOST_BYTES else "hash", size, len(value), times)
+        case SetValue() if value.encoding() == b"intset":
+            bits = max(abs(int(member)) for member in value).bit_length()
+            return Shape("integers", len(value) * (2 if bits < 16 else 4 if bits < 32 else 8), len(value))
+        case SetValue():
+            size = sum(map(len, value))
+            return Shape("small set" if len(value) <= MOST_SEARCHED and size <= MOST_BYTES else "set", size, len(value))
+        case SortedSetValue():
+            size = sum(len(member) for member, _ in value.scores.items())
+            return Shape("small zset" if value.is_compact else "zset", size, len(value))
+        case StreamValue():
+            size = sum(node.size_bytes() for node in value.nodes)
+            size += sum(group.memory_bytes() for group in value.groups.values())
+            return Shape("stream", size, len(value), words=sum(len(pairs) for _, pairs in value.entries()))
     return Shape("other", value.memory_bytes(0))
-
-
-def _list_shape(value: ListValue) -> Shape:
-    size, count = sum(map(len, value)), len(value)
-    if size + 2 * count <= MOST_BYTES:
-        return Shape("small list", size, count)
-    is_packed = count > 2 * NODE_ELEMENTS and size * NODE_ELEMENTS <= NODE_BYTES * count
-    return Shape("packed list" if is_packed else "list", size, count)
-
-
-def _hash_shape(value: HashValue) -> Shape:
-    size = sum(len(field) + len(text) for field, text in value.fields.items())
-    times = len(value.times) if isinstance(value, ExpiringHash) else 0
-    return Shape("small hash" if value.is_compact and size <= MOST_BYTES else "hash", size, len(value), times)
-
-
-def _set_shape(value: SetValue) -> Shape:
-    if value.encoding() == b"intset":
-        bits = max(abs(int(member)) for member in value).bit_length()
-        return Shape("integers", len(value) * (2 if bits < 16 else 4 if bits < 32 else 8), len(value))
-    size = sum(map(len, value))
-    return Shape("small set" if len(value) <= MOST_SEARCHED and size <= MOST_BYTES else "set", size, len(value))
-
-
-def _sorted_set_shape(value: SortedSetValue) -> Shape:
-    size = sum(len(member) for member, _ in value.scores.items())
-    return Shape("small zset" if value.is_compact else "zset", size, len(value))
-
-
-def _stream_shape(value: StreamValue) -> Shape:
-    size = sum(node.size_bytes() for node in value.nodes)
-    size += sum(group.memory_bytes() for group in value.groups.values())
-    return Shape("stream", size, len(value), words=sum(len(pairs) for _, pairs in value.entries()))
-
-
-_SHAPES: Final[dict[type, Callable[[Any], Shape]]] = {
-    ListValue: _list_shape,
-    HashValue: _hash_shape,
-    SetValue: _set_shape,
-    SortedSetValue: _sorted_set_shape,
-    StreamValue: _stream_shape,
-}
 
 
 def _decoded(entry: Entry, *, accepts_damage: bool = False) -> Any:
