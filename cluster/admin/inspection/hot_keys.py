@@ -13,7 +13,6 @@ from typing import Final, NamedTuple
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call
-from cluster.admin.console import Console
 from cluster.admin.errors import AdminError, Refused, ReplyError, UnexpectedReply
 from cluster.admin.inspection.listing import left_out_on_error, node_fields, report_missing_masters, show_table
 from cluster.admin.interrupt import interrupted_by_signals
@@ -27,17 +26,8 @@ _UNSUPPORTED: Final = (
     "'strict-compatibility no'"
 )
 _TRUNCATED_NAME: Final = re.compile(rb".{16384}\.\.\. \(\d+ bytes, crc32 \w{8}, slot (\d{1,5})\)", re.DOTALL)
-
-
-class _Metric(NamedTuple):
-    reply_field: bytes
-    json_field: str
-
-
-_METRICS: Final = {
-    "cpu": _Metric(b"by-cpu-time-us", "cpu_us"),
-    "net": _Metric(b"by-net-bytes", "net_bytes"),
-}
+_REPLY_FIELDS: Final = {"cpu": b"by-cpu-time-us", "net": b"by-net-bytes"}
+_JSON_FIELDS: Final = {"cpu": "cpu_us", "net": "net_bytes"}
 
 
 class _Tracking(NamedTuple):
@@ -46,15 +36,9 @@ class _Tracking(NamedTuple):
     weights: dict[bytes, int]
 
 
-class _HotKey(NamedTuple):
-    weight: int
-    name: bytes
-    node: ClusterNode
-
-    @property
-    def slot(self) -> int:
-        truncated = _TRUNCATED_NAME.fullmatch(self.name)
-        return int(truncated[1]) if truncated else key_slot(self.name)
+def _slot_of(name: bytes) -> int:
+    truncated = _TRUNCATED_NAME.fullmatch(name)
+    return int(truncated[1]) if truncated else key_slot(name)
 
 
 def show_hot_keys(context: Context, view: ClusterView, *, by: str, seconds: int, count: int, replace: bool) -> bool:
@@ -63,7 +47,7 @@ def show_hot_keys(context: Context, view: ClusterView, *, by: str, seconds: int,
     report_missing_masters(context, view)
     sampler = _Sampler(context, by)
     started: list[ClusterNode] = []
-    keys: list[_HotKey] = []
+    weights: dict[tuple[bytes, ClusterNode], int] = {}
     with interrupted_by_signals(), contextlib.closing(sampler):
         for node in view.masters:
             with left_out_on_error(console, node, _UNSUPPORTED):
@@ -76,9 +60,14 @@ def show_hot_keys(context: Context, view: ClusterView, *, by: str, seconds: int,
         context.sleep_s(seconds)
         for node in started:
             with left_out_on_error(console, node, _UNSUPPORTED):
-                keys += [_HotKey(weight, name, node) for name, weight in sampler.results(node.link).items()]
-    console.result({"by": by, "seconds": seconds})
-    _report(console, _METRICS[by], sorted(keys, key=lambda key: (-key.weight, key.name))[:count])
+                weights |= {(name, node): weight for name, weight in sampler.results(node.link).items()}
+    metric = _JSON_FIELDS[by]
+    rows = [
+        {"key": printable_name(name), metric: weights[name, node], "slot": _slot_of(name), **node_fields(node)}
+        for name, node in sorted(weights, key=lambda key: (-weights[key], key[0]))[:count]
+    ]
+    console.result({"by": by, "seconds": seconds, "keys": rows})
+    show_table(console, (metric, "slot", "node", "key"), rows, "The sample has no key that this user may read.")
     return True
 
 
@@ -135,7 +124,7 @@ class _Sampler:
             return None
         fields = _pairs(link, reply[0] if isinstance(reply, list) and reply else None)
         started_ms = fields.get(b"collection-start-time-unix-ms")
-        listed = _pairs(link, fields.get(_METRICS[self._by].reply_field, []))
+        listed = _pairs(link, fields.get(_REPLY_FIELDS[self._by], []))
         weights = {name: weight for name, weight in listed.items() if isinstance(weight, int)}
         if not isinstance(started_ms, int) or len(weights) < len(listed):
             raise UnexpectedReply(link.address, "HOTKEYS GET")
@@ -146,13 +135,3 @@ def _pairs(link: Link, flat: object) -> dict[bytes, object]:
     if not isinstance(flat, list) or len(flat) % 2 or not all(isinstance(name, bytes) for name in flat[::2]):
         raise UnexpectedReply(link.address, "HOTKEYS GET")
     return dict(zip(flat[::2], flat[1::2], strict=True))
-
-
-def _report(console: Console, metric: _Metric, keys: list[_HotKey]) -> None:
-    rows = [
-        {"key": printable_name(key.name), metric.json_field: key.weight, "slot": key.slot, **node_fields(key.node)}
-        for key in keys
-    ]
-    console.result({"keys": rows})
-    columns = metric.json_field, "slot", "node", "key"
-    show_table(console, columns, rows, "The sample has no key that this user may read.")

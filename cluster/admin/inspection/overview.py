@@ -52,21 +52,17 @@ def show_info(context: Context, view: ClusterView) -> None:
 def call_everywhere(
     context: Context, view: ClusterView, command: Sequence[str], is_wanted: Callable[[ClusterNode], bool]
 ) -> bool:
-    """Send one command to every node that ``is_wanted``, and print the replies. Return False if one failed."""
+    """Send one command to every node that ``is_wanted``, and print the replies. A node that fails is left out."""
     console = context.console
     console.info(">>> Calling " + " ".join(shown_command(command)))
-    all_well = True
     replies: dict[str, str] = {}
     console.result({"replies": replies})
-    for node in [*view.nodes, *view.failed_nodes]:
-        if not is_wanted(node):
-            continue
+    for node in filter(is_wanted, [*view.nodes, *view.failed_nodes]):
         try:
             reply = exchange(node.link, *command, timeout_s=_CALL_TIMEOUT_S)
         except NodeError as error:
             console.line(f"{node.address}: Failed!")
             console.left_out("node", str(node.address), str(error))
-            all_well = False
         else:
             text = without_arguments(raw_text(reply), command) if isinstance(reply, ErrorReply) else raw_text(reply)
             console.data(f"{printable_name(str(node.address))}: {text}")
@@ -74,8 +70,7 @@ def call_everywhere(
             if isinstance(reply, ErrorReply):
                 # Only the code word, because an error can repeat arguments, such as passwords.
                 console.left_out("node", str(node.address), f"it refuses the command: {str(reply).partition(' ')[0]}")
-                all_well = False
-    return all_well
+    return not console.has_left_out
 
 
 def raw_text(reply: Reply) -> str:
