@@ -68,8 +68,7 @@ def _runs(name: str, *, waits_for_loads: bool = False, takes_addresses: bool = F
 
 @_runs("create", waits_for_loads=True, takes_addresses=True)
 def run_create(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.membership.create import create_cluster
-    from cluster.admin.membership.plain_hints import describe_plain_ports
+    from cluster.admin.membership.create import create_cluster, describe_plain_ports
     from cluster.slots.placement import master_count
 
     if arguments.replicas < 0:

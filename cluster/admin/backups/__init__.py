@@ -2,6 +2,6 @@
 
 - Taking it: ``backup`` is the command, ``point_in_time`` coordinates the write pause, ``sources`` gets the snapshot of
   one master, and ``plan`` assigns slots to files.
-- Storing it: ``directory``, ``manifest``, and ``announcement`` for the nodes' metrics.
+- Storing it: ``directory``, ``manifest``.
 - Retention (``--keep``): ``series``, ``rotation``.
 """

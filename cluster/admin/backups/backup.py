@@ -12,7 +12,6 @@ from typing import Final, cast
 import attrs
 
 from cluster.admin.address import Address
-from cluster.admin.backups.announcement import announce
 from cluster.admin.backups.directory import NewDirectory
 from cluster.admin.backups.manifest import (
     FORMAT_VERSION,
@@ -32,7 +31,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call, call_optional, call_text, info_field
 from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
 from cluster.admin.interrupt import interrupted_by_signals
-from cluster.admin.nodes.node_config import read_libraries, read_users
+from cluster.admin.nodes.node_config import followers, read_libraries, read_users
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.published_ports import may_be_published
 from cluster.admin.nodes.user_differences import differing_users
@@ -133,6 +132,25 @@ def _report(context: Context, contact: Address, path: str, moment: PointInTime, 
         "pause_ms": moment.pause_ms,
     }
     console.result({**totals, **attrs.asdict(manifest)})
+
+
+def announce(context: Context, moment: PointInTime) -> None:
+    """Report a backup to the nodes of each shard whose master has a metrics port. A backup needs no answer.
+
+    The replicas are told too, so that the metric survives a failover.
+    """
+    for plan, _ in moment.shards:
+        if "hashslot_metrics_port" not in plan.state.info:
+            continue
+        nodes = {plan.state.address: plan.node_id}
+        if plan.node_id:
+            replicas = (row for row in plan.state.rows if row.master_id == plan.node_id)
+            nodes |= {row.address: row.node_id for row in replicas if row.is_connected}
+        else:
+            nodes |= dict.fromkeys(followers(plan.state.info), "")
+        for address, node_id in nodes.items():
+            with contextlib.suppress(NodeError):
+                call(context.connect(address, node_id), "REPLCONF", "BACKUP", "DONE", timeout_s=2)
 
 
 def _identify(moment: PointInTime, link: Link) -> SingleServer:

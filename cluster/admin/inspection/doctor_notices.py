@@ -1,4 +1,4 @@
-"""The findings of ``doctor`` that nodes report themselves: lost data, credentials, index builds, memory limits."""
+"""The findings of ``doctor`` that nodes report themselves, such as lost data, duplicate ids and memory limits."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cluster.admin.nodes.memory import is_much_memory
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.replica_links import Access, sync_obstacle
 from cluster.admin.printable import printable_name
-from cluster.base.shell_commands import cli_command
+from cluster.base.shell_commands import Placeholder, cli_command
 from cluster.store.acl.passwords import hash_password, matches
 from cluster.store.recovery import lost_writes_file
 
@@ -106,6 +106,61 @@ def ignored_passwords(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
             yield Finding(Severity.ERROR, f"{text}: clients need no password", remedy)
         elif not has_it and not report.shares_users:  # A shared password is changed on one node only.
             yield Finding(Severity.WARNING, f"{text}: its default user has another password", remedy)
+
+
+def duplicate_nodes(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    """Find the processes that were started on a copy of a running node's directory.
+
+    A duplicate leaves the bus, so the cluster knows only when it last connected, and not whether it still runs.
+    """
+    ages_s: dict[tuple[str, str, str], int] = {}
+    for report in reports:
+        for entry in report.text("cluster_duplicates").replace("/", ":").split(","):
+            match entry.split():
+                case [node_id, original, duplicate, age] if age.isdecimal():
+                    key = node_id, original, duplicate
+                    ages_s[key] = min(int(age), ages_s.get(key, int(age)))
+    is_asked = any(report.text("cluster_is_duplicate") for report in reports)
+    for (node_id, original, duplicate), age_s in sorted(ages_s.items()):
+        yield Finding(
+            Severity.ERROR if is_asked else Severity.WARNING,
+            f"two processes have the node id {node_id}: the cluster uses {original}, "
+            f"and refused {duplicate} {age_s} seconds ago",
+            f"stop the one at {duplicate} if it still runs, but keep its files if it is the original; "
+            "start a copied directory only in an isolated network",
+        )
+
+
+def changed_addresses(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    """Find a node that reaches no other. If all addresses change at once, no node can tell the others its new one."""
+    if len(reports) != 1 or reports[0].text("cluster_members_state"):  # Listed members find each other by name.
+        return
+    if reports[0].text("cluster_is_duplicate"):
+        return
+    address = reports[0].node.address
+    others = [row for row in reports[0].rows if not row.is_myself and not row.is_in_handshake]
+    if others and not any(row.is_connected for row in others):
+        yield Finding(
+            Severity.ERROR,
+            f"{address} reaches no other node: they are down, or all addresses have changed",
+            "if they run at new addresses, let them meet; they keep their slots and data",
+            (cli_command("meet", address, Placeholder("the new host:port of each other node")),),
+        )
+
+
+def memory_limits(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    """Find the nodes whose memory limit leaves no room for a save."""
+    for report in reports:
+        limit_bytes, needed_bytes = report.number("hashslot_memory_limit"), report.number("hashslot_memory_for_save")
+        if 0 < limit_bytes < needed_bytes:
+            safe_mib = report.number("hashslot_safe_maxmemory") >> 20
+            yield Finding(
+                Severity.WARNING,
+                f"{report.node.address} has a memory limit of {limit_bytes >> 20} MB, "
+                f"but a save or full sync can need {needed_bytes >> 20} MB",
+                "a save or fragmentation can double the data, so raise the limit of its container or service"
+                + (f", or set maxmemory to at most {safe_mib}mb" if safe_mib else ""),
+            )
 
 
 def large_clients(reports: Sequence[Diagnostics]) -> Iterator[Finding]:

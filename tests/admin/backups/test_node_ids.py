@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.admin.address import Address
-from cluster.admin.backups.announcement import announce
+from cluster.admin.backups.backup import announce
 from cluster.admin.backups.plan import MasterState, ShardPlan
 from cluster.admin.backups.point_in_time import PointInTime
 from cluster.admin.backups.sources import open_source

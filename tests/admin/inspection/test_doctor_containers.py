@@ -6,8 +6,8 @@ import attrs
 import pytest
 
 from cluster.admin.inspection.doctor import examine
-from cluster.admin.inspection.doctor_containers import changed_addresses, memory_limits
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics
+from cluster.admin.inspection.doctor_notices import changed_addresses, memory_limits
 from tests.admin.inspection.test_doctor import facts_of, healthy, texts, with_info
 
 

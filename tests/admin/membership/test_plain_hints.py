@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from cluster.admin.membership.plain_hints import describe_plain_ports
+from cluster.admin.membership.create import describe_plain_ports
 from tests.admin.cluster_model import ModelCluster, ModelNode
 from tests.admin.fake_user import person_at
 
