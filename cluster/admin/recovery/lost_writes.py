@@ -12,8 +12,6 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
-import attrs
-
 from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call, call_text, info_field, read_info
@@ -31,26 +29,17 @@ _LISTED_KEYS = 100
 """The most keys of a file that a terminal shows. A pipe gets all."""
 
 
-@attrs.define
-class Servers:
-    """The servers to ask: the one that the user names, and those that belong to it."""
-
-    links: list[Link]
-    master: Link | None = None
-    """The master without a cluster."""
-
-
 def list_lost_writes(context: Context, contact: Address, paths: Sequence[str]) -> None:
     """List the lost writes in these files, or in all that the servers have on this machine."""
     console = context.console
     are_named = bool(paths)
-    servers = _find_servers(context, contact, needs_all=not are_named)
+    links, master = _find_servers(context, contact, needs_all=not are_named)
     snapshots = [path for path in paths if has_keys(path)]
-    listings = list_safety_snapshots(servers.links) if snapshots or not are_named else []
-    paths = [path for path in paths if path not in snapshots] if are_named else _find_files(context, servers)
+    listings = list_safety_snapshots(links) if snapshots or not are_named else []
+    paths = [path for path in paths if path not in snapshots] if are_named else _find_files(context, links)
     if not (paths or snapshots or listings or console.has_left_out):
         console.ok("No file with lost writes was found on this machine.")
-        if servers.master is not None:
+        if master is not None:
             console.complain(
                 "*** Only the master and its connected replicas were asked. Pass the files of other nodes by name."
             )
@@ -64,11 +53,11 @@ def list_lost_writes(context: Context, contact: Address, paths: Sequence[str]) -
             console.left_out("file", path, f"Cannot read it: {error.strerror}")
         else:
             _show(console, path, remarks, keys)
-    kept = SafetySnapshotReview(context, contact if servers.master is None else servers.master.address, listings)
-    if are_named:
-        kept.compare_named(snapshots)
-    else:
-        kept.compare_found()
+    review = SafetySnapshotReview(context, master or contact, listings)
+    for path in snapshots:
+        review.compare(path)
+    if not are_named:
+        review.compare_found()
 
 
 def _show(console: Console, path: str, remarks: Sequence[str], keys: Sequence[str]) -> None:
@@ -86,15 +75,17 @@ def _show(console: Console, path: str, remarks: Sequence[str], keys: Sequence[st
 # --- servers and files ------------------------------------------------------------------------------------------------
 
 
-def _find_servers(context: Context, contact: Address, *, needs_all: bool) -> Servers:
-    """Connect to the servers. With ``needs_all``, one that does not answer is left out, because it may have files."""
+def _find_servers(context: Context, contact: Address, *, needs_all: bool) -> tuple[list[Link], Address | None]:
+    """Return the connections to all servers that belong to the contact, and their master unless they are a cluster.
+
+    With ``needs_all``, a server that does not answer is left out, because it may have files.
+    """
     link = context.connect(contact)
     if info_field(call_text(link, "INFO", "cluster"), "cluster_enabled") == "1":
         view = load_view(context, contact)
         report_absent(context, view, masters=needs_all, replicas=needs_all)
-        return Servers([node.link for node in (*view.nodes, *view.failed_nodes)])
-    chain = _chain_to_master(context, link)
-    links = chain[::-1]
+        return [node.link for node in (*view.nodes, *view.failed_nodes)], None
+    links = _chain_to_master(context, link)[::-1]
     run_ids = set(map(_run_id, links))  # A server can announce another address than the one that has led to it.
     for server in links:  # The list grows, because a replica can have replicas.
         for address in followers(read_info(server, "replication")):
@@ -105,7 +96,7 @@ def _find_servers(context: Context, contact: Address, *, needs_all: bool) -> Ser
             except AdminError as error:
                 if needs_all:
                     context.console.left_out("node", str(address), str(error).replace("\n", " "))
-    return Servers(links, master=chain[-1])
+    return links, links[0].address
 
 
 def _run_id(link: Link) -> str | None:
@@ -126,10 +117,10 @@ def _chain_to_master(context: Context, link: Link) -> list[Link]:
         chain.append(context.connect(address))
 
 
-def _find_files(context: Context, servers: Servers) -> list[str]:
+def _find_files(context: Context, links: Sequence[Link]) -> list[str]:
     """Return the files of the servers on this machine, oldest first. Name the servers whose files are elsewhere."""
     paths: set[str] = set()
-    for link in servers.links:
+    for link in links:
         reply = call(link, "CONFIG", "GET", "dir")
         directory = os.fsdecode(reply[1]) if isinstance(reply, list) and len(reply) == 2 else ""
         found = _text_files_in(directory)

@@ -7,6 +7,7 @@ at a time. Skipping a quiet file does not make the command fail.
 from __future__ import annotations
 
 import contextlib
+import functools
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -37,31 +38,27 @@ _GLOB_SPECIAL: Final = re.compile(rb"[*?\[\]\\]|^-")
 
 
 @attrs.define
-class Keys:
-    """A number of keys, and the first of them without their values."""
+class Difference:
+    """The keys and definitions of a file that the masters lack, or have in another form."""
 
     word: str
-    count: int = 0
-    first: list[Entry] = attrs.field(factory=list)
+    count: int = 0  # Of the keys.
+    first: list[Entry] = attrs.field(factory=list)  # The first keys, without their values.
+    definitions: list[str] = attrs.field(factory=list)  # Libraries and search indexes, such as ``library mylib``.
 
 
 @attrs.define
 class Comparison:
     """The content of a file, compared with the present masters."""
 
-    missing: Keys = attrs.field(factory=lambda: Keys("missing"))
-    differing: Keys = attrs.field(factory=lambda: Keys("differs"))
+    missing: Difference = attrs.field(factory=lambda: Difference("missing"))
+    differing: Difference = attrs.field(factory=lambda: Difference("differs"))
     equal: int = 0
     expired: int = 0
-    missing_definitions: list[str] = attrs.field(factory=list)
-    """Function libraries and search indexes, such as ``library mylib``."""
-    differing_definitions: list[str] = attrs.field(factory=list)
 
     @property
     def adds_nothing(self) -> bool:
-        return not (
-            self.missing.count or self.differing.count or self.missing_definitions or self.differing_definitions
-        )
+        return not any(each.count or each.definitions for each in (self.missing, self.differing))
 
 
 class SafetySnapshotReview:
@@ -74,11 +71,6 @@ class SafetySnapshotReview:
         self._listings = listings
         self._results: list[dict[str, object]] = []
 
-    def compare_named(self, paths: Sequence[str]) -> None:
-        """Compare files that the user has named. Raises AdminError."""
-        for path in paths:
-            self._compare(path)
-
     def compare_found(self) -> None:
         """Compare the nodes' snapshots that are on this machine, and name the other files."""
         paths, elsewhere = find_here(self._listings)
@@ -89,7 +81,7 @@ class SafetySnapshotReview:
                 self._pass_over(listing, f"Its comparison loads all its keys into memory here. To do that: {command}")
                 continue
             try:
-                self._compare(path)
+                self.compare(path)
             except AdminError as error:
                 self._pass_over(listing, " ".join(str(error).removeprefix("[ERR] ").split()))
         for listing in elsewhere:
@@ -114,7 +106,8 @@ class SafetySnapshotReview:
         else:
             self._console.left_out("file", listing.path, text)
 
-    def _compare(self, path: str) -> None:
+    def compare(self, path: str) -> None:
+        """Compare one file. Raises AdminError."""
         console = self._console
         console.info(printable_name(path))
         for owner in self._owners(path):
@@ -137,9 +130,9 @@ class SafetySnapshotReview:
         for keys in (missing, differing):
             if console.is_terminal and keys.count > len(keys.first):
                 console.line(f"  and {keys.count - len(keys.first)} more keys: {keys.word}")
-        for word, names in (("missing", comparison.missing_definitions), ("differs", comparison.differing_definitions)):
-            for name in names:
-                console.line(f"  {name}: {word}")
+        for difference in (missing, differing):
+            for name in difference.definitions:
+                console.line(f"  {name}: {difference.word}")
         console.line(
             f"Keys that are missing: {missing.count}, that differ: {differing.count}, "
             f"that are equal: {comparison.equal}, that have expired: {comparison.expired}."
@@ -148,7 +141,7 @@ class SafetySnapshotReview:
             console.ok("The file adds nothing to the current data and can be deleted.")
             return []
         steps = {}
-        if missing.count or comparison.missing_definitions:
+        if missing.count or missing.definitions:
             text = "A missing key may have been deleted on purpose. To restore all that is missing (or add --match):"
             steps[text] = self._command("restore", path, "--missing")
         if key := next((entry.key for entry in differing.first if b"\0" not in entry.key), None):
@@ -175,12 +168,9 @@ def _origin(listing: Listing) -> str:
 def _compare_file(console: Console, files: RestoreFiles, loader: KeyLoader) -> Comparison:
     """Compare all keys, and print those that are missing or differ. Raises AdminError."""
     comparison = Comparison()
-    has_database: dict[int, bool] = {}
+    has_database = functools.cache(functools.partial(_has_database, loader))
     for batch in _batches(console, files):
-        database = batch[0].database
-        if database not in has_database:
-            has_database[database] = _has_database(loader, database)
-        states = loader.compare(batch) if has_database[database] else [Presence.ABSENT] * len(batch)
+        states = loader.compare(batch) if has_database(batch[0].database) else [Presence.ABSENT] * len(batch)
         now_ms = unix_ms()  # A key can expire during its comparison.
         for entry, state in zip(batch, states, strict=True):
             if entry.expire_ms is not None and entry.expire_ms <= now_ms:
@@ -209,7 +199,7 @@ def _has_database(loader: KeyLoader, database: int) -> bool:
     return True
 
 
-def _note(console: Console, keys: Keys, entry: Entry) -> None:
+def _note(console: Console, keys: Difference, entry: Entry) -> None:
     keys.count += 1
     if keys.count <= _LISTED_KEYS:
         keys.first.append(entry._replace(body=b""))
@@ -222,14 +212,14 @@ def _compare_definitions(comparison: Comparison, files: RestoreFiles, loader: Ke
     router = loader.router
     lacking, differing = compare_libraries(router, files.libraries, replace=False)
     for name in sorted({name for names in lacking.values() for name in names}):
-        comparison.missing_definitions.append(f"library {printable_name(name)}")
-    comparison.differing_definitions += [f"library {printable_name(name)}" for name in sorted(differing)]
+        comparison.missing.definitions.append(f"library {printable_name(name)}")
+    comparison.differing.definitions += [f"library {printable_name(name)}" for name in sorted(differing)]
     present = router.context.read_with_retries(read_indexes, router.link(router.masters[0])) if files.indexes else {}
     for name, words in sorted(files.indexes.items()):
         if name not in present:
-            comparison.missing_definitions.append(f"index {printable_name(name)}")
+            comparison.missing.definitions.append(f"index {printable_name(name)}")
         elif present[name] != words:
-            comparison.differing_definitions.append(f"index {printable_name(name)}")
+            comparison.differing.definitions.append(f"index {printable_name(name)}")
 
 
 def _as_json(path: str, comparison: Comparison) -> dict[str, object]:
@@ -241,7 +231,7 @@ def _as_json(path: str, comparison: Comparison) -> dict[str, object]:
         "expired": comparison.expired,
         "first_missing": list(map(key_name, comparison.missing.first)),
         "first_differing": list(map(key_name, comparison.differing.first)),
-        "missing_definitions": comparison.missing_definitions,
-        "differing_definitions": comparison.differing_definitions,
+        "missing_definitions": comparison.missing.definitions,
+        "differing_definitions": comparison.differing.definitions,
         "adds_nothing": comparison.adds_nothing,
     }
