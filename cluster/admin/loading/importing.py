@@ -19,11 +19,11 @@ import attrs
 
 from cluster.admin.address import Address, Url, is_url, parse_address, parse_url
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Credentials, ErrorReply, Reply, call_optional, call_text
+from cluster.admin.connection import Credentials, ErrorReply, call_optional, call_text
 from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.loading.key_loader import KeyLoader, Presence, ReadAhead, bounded, key_name, key_text, require_loaded
-from cluster.admin.loading.key_router import KeyRouter, Request, Work
+from cluster.admin.loading.key_router import KeyRouter, Work
 from cluster.admin.loading.libraries import compare_libraries, load_libraries, read_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, count_keys, entry_of, shape_of, single_keys
 from cluster.admin.loading.replicas import open_target
@@ -107,7 +107,8 @@ def import_keys(context: Context, contact: Address, options: ImportOptions) -> b
         contextlib.closing(KeyRouter(context, options.source, options.credentials)) as source,
     ):
         source.timeout_s = target.timeout_s = options.timeout_ms / 1000
-        return _Import(source, KeyLoader(target), options).run()
+        _Import(source, KeyLoader(target), options).run()
+    return True
 
 
 class _Import:
@@ -128,7 +129,7 @@ class _Import:
         self._counts = Counter(imported=0, left_out=0)
         self._newer_versions: set[int] = set()
 
-    def run(self) -> bool:
+    def run(self) -> None:
         self._check()
         counts, layout = self._count_keys(), self._layout()
         databases = sorted(counts) if self._keeps_databases else [self._options.database]
@@ -154,7 +155,7 @@ class _Import:
                 self._import(databases, counts, layout == self._layout(), stop)  # An open slot needs redirections.
         finally:
             self._console.result({f"{name}_keys": count for name, count in self._counts.items()})
-        return self._conclude(layout)
+        self._conclude(layout)
 
     # Before and after
 
@@ -229,14 +230,13 @@ class _Import:
             indexes = source.context.read_with_retries(read_indexes, source.link(source.masters[0]))
         except HiddenIndexes as hidden:
             self._console.left_out("index", "*", hidden.reason)
-            return
         except ReplyError as error:
             self._console.left_out("index", "*", f"{error.address} answers: {error.reason}")
-            return
-        for name, reason in create_indexes(target.context, target.link(target.masters[0]), indexes):
-            self._console.left_out("index", name, reason)
+        else:
+            for name, reason in create_indexes(target.context, target.link(target.masters[0]), indexes):
+                self._console.left_out("index", name, reason)
 
-    def _conclude(self, layout: object) -> bool:
+    def _conclude(self, layout: object) -> None:
         console, counts = self._console, self._counts
         problems = []
         self._loader.router.stale_check.require_confirmation()
@@ -253,7 +253,6 @@ class _Import:
         if problems:
             raise Refused(f"[ERR] Imported {counts['imported']} keys. " + " ".join(problems))
         console.ok(f"[OK] Imported {counts['imported']} keys.")
-        return True
 
     def _has_changed(self, address: Address) -> bool:
         before, now = self._infos[address], self._source.info(address)
@@ -322,7 +321,10 @@ class _Import:
     def _read(self, database: int, keys: Sequence[bytes]) -> list[Entry]:
         """Read the keys that still exist. This sends nothing to the target, so it can run during a write."""
         names = (b"DUMP", self._time_command)
-        replies = self._ask(database, [(key, (name, key)) for key in keys for name in names])
+        replies = self._source.run(database, [(key, (name, key)) for key in keys for name in names])
+        for reply in replies:
+            if type(reply) is ErrorReply:
+                raise Refused(f"[ERR] Source {self._options.source} replied with error:\n{reply}")
         origin_ms = 0 if self._has_exact_times else unix_ms()
         return [
             entry_of(database, key, payload, None if time < 0 else origin_ms + time)
@@ -359,7 +361,7 @@ class _Import:
 
     def _memory_of(self, entry: Entry) -> int:
         """Return the memory that a key needs at its master. The reply to DUMP is compressed."""
-        owner = self._loader.router.owner(key_slot(entry.key))
+        owner = self._loader.router.owners[key_slot(entry.key)]
         return memory_of(entry, shape_of(entry), costs_of(self._loader.all_infos.get(owner, {}) if owner else {}))
 
     def _require_capacity(self, entries: Sequence[Entry]) -> None:
@@ -367,19 +369,12 @@ class _Import:
         target = self._loader.router
         needs: Counter[Address | None] = Counter()
         for entry in entries:
-            needs[target.owner(key_slot(entry.key))] += entry.size + len(entry.body)  # The request needs memory too.
+            needs[target.owners[key_slot(entry.key)]] += entry.size + len(entry.body)  # The request needs memory too.
         for address in target.masters:
             info = target.info(address, "memory")
             free = free_bytes(info)
             if free is not None and needs[address] > max(free, 0):
                 raise capacity_error(address, info, needs[address], free)
-
-    def _ask(self, database: int, requests: Sequence[Request]) -> list[Reply]:
-        replies = self._source.run(database, requests)
-        for reply in replies:
-            if type(reply) is ErrorReply:
-                raise Refused(f"[ERR] Source {self._options.source} replied with error:\n{reply}")
-        return replies
 
     # Messages
 
@@ -387,7 +382,7 @@ class _Import:
         self._counts["imported"] += count_keys(entries)
         for entry in entries if self._console.is_verbose else ():
             self._console.verbose(
-                f"Migrating {key_text(entry)} to {self._loader.router.owner(key_slot(entry.key))}: OK"
+                f"Migrating {key_text(entry)} to {self._loader.router.owners[key_slot(entry.key)]}: OK"
             )
 
     def _leave_out(self, entry: Entry, reason: str) -> None:

@@ -186,7 +186,7 @@ class KeyLoader:
         owners = set(self.router.owners)
         while owners:
             key = _unused_key()
-            if (owner := self.router.owner(key_slot(key))) in owners:
+            if (owner := self.router.owners[key_slot(key)]) in owners:
                 yield owner, key
                 owners = (owners - {owner}) & set(self.router.owners)  # Slots may have moved.
 

@@ -77,10 +77,8 @@ def find_replicas(router: KeyRouter, infos: Mapping[Address, Mapping[str, str]])
         if (address := waiting.pop(0)) not in found:
             replica = found[address] = _ask(router, Replica(address, router.contact))
             if replica.info and not _follows(replica.info, info):
-                replica.info, replica.unreachable_reason = (
-                    {},
-                    "Another server answers at the address that it announces.",
-                )
+                replica.info = {}
+                replica.unreachable_reason = "Another server answers at the address that it announces."
             waiting += followers(replica.info)
     return list(found.values())
 

@@ -39,16 +39,11 @@ class Costs:
     expiry: int
     text_percent: int  # An allocator rounds the size of a text up.
     stream_word: int
-    kinds: Mapping[str, tuple[int, int]]
-    """The bytes for a key and for each element, by ``Shape.kind``."""
-
-
-def _costs(expiry: int, text_percent: int, stream_word: int, column: int) -> Costs:
-    return Costs(expiry, text_percent, stream_word, {kind: row[column] for kind, row in _KINDS.items()})
+    column: int  # In _KINDS.
 
 
 _KINDS: Final = {
-    # kind: Redis and Valkey, the compiled build, the Python build
+    # Shape.kind: the bytes for a key and for each element in Redis and Valkey, the compiled build, the Python build
     "string": ((105, 0), (70, 0), (292, 0)),
     "small list": ((210, 3), (105, 3), (520, 52)),
     "list": ((210, 3), (2000, 49), (2000, 52)),
@@ -63,9 +58,9 @@ _KINDS: Final = {
     "stream": ((750, 1), (650, 2), (1250, 180)),
     "other": ((105, 32), (70, 32), (292, 32)),
 }
-_OF_REDIS: Final = _costs(45, 112, 0, 0)
-_OF_COMPILED_BUILD: Final = _costs(20, 103, 0, 1)
-_OF_PYTHON_BUILD: Final = _costs(170, 100, 54, 2)
+_OF_REDIS: Final = Costs(expiry=45, text_percent=112, stream_word=0, column=0)
+_OF_COMPILED_BUILD: Final = Costs(expiry=20, text_percent=103, stream_word=0, column=1)
+_OF_PYTHON_BUILD: Final = Costs(expiry=170, text_percent=100, stream_word=54, column=2)
 _FIELD_EXPIRY_BYTES: Final = 120
 
 
@@ -79,7 +74,7 @@ def costs_of(info: Mapping[str, str]) -> Costs:
 
 def memory_of(entry: Entry, shape: Shape, costs: Costs) -> int:
     """Estimate the memory for a key."""
-    for_key, for_element = costs.kinds[shape.kind]
+    for_key, for_element = _KINDS[shape.kind][costs.column]
     size = len(entry.key) + for_key + shape.text_bytes * costs.text_percent // 100 + for_element * shape.elements
     size += costs.stream_word * shape.words + _FIELD_EXPIRY_BYTES * shape.expiring_fields
     return size + (0 if entry.expire_ms is None else costs.expiry)
@@ -122,7 +117,7 @@ class Needs:
     def add_roughly(self, portion: Sequence[tuple[int, Entry]]) -> None:
         """Count keys without their shapes. The estimate is too rough for a decision."""
         for costs, sizes in self.by_slot.items():
-            for_key, for_element = costs.kinds["other"]
+            for_key, for_element = _KINDS["other"][costs.column]
             for slot, entry in portion:
                 for_member = for_key if entry.is_chunk else for_element
                 sizes[slot] += len(entry.key) + for_key + entry.size + for_member * entry.members
@@ -173,7 +168,7 @@ def require_capacity(
         if (free := free_bytes(info, without_keys=freed is None or evicts)) is None:
             continue
         sizes = needs.by_slot[costs_of(info)]
-        needed = sum(size for slot, size in enumerate(sizes) if size and loader.router.owner(slot) == master)
+        needed = sum(size for slot, size in enumerate(sizes) if size and loader.router.owners[slot] == master)
         extra = min(needed // 4, BATCH_BYTES) + min(needed, _backlog_growth(info))  # Requests need memory too.
         free += 0 if freed is None or evicts else freed[master]
         if not needed or needed + extra <= free:
@@ -189,7 +184,7 @@ def _measured_bytes(loader: KeyLoader, master: Address, shards: Sequence[ShardFi
     """Return ``used_memory`` at the time of the backup, if the master's shard has made it, with the same slots."""
     router = loader.router
     addresses = [master, *(replica.address for replica in loader.replicas if replica.master == master)]
-    slots = {slot for slot in range(SLOT_COUNT) if router.owner(slot) == master}
+    slots = {slot for slot in range(SLOT_COUNT) if router.owners[slot] == master}
     for shard in shards:
         if shard.address in map(str, addresses) and shard.owned_slots == slots and not shard.migrating:
             return shard.used_memory or None

@@ -36,8 +36,8 @@ def uncovered_slots(files: RestoreFiles, router: KeyRouter, *, trusts_bare_files
     used = described.union(*(file.slots for file in files.files))
     if any(file.is_safety_snapshot for file in files.files):  # It may have only the few slots that its node has lost.
         return ALL_SLOTS - used
-    owners = set(map(router.owner, used))
-    return unlikely_gaps(used) | {slot for slot in ALL_SLOTS if router.owner(slot) not in owners}
+    owners = {router.owners[slot] for slot in used}
+    return unlikely_gaps(used) | {slot for slot in ALL_SLOTS if router.owners[slot] not in owners}
 
 
 def slots_to_spare(files: RestoreFiles) -> Set[int]:

@@ -204,13 +204,10 @@ def check_target(console: Console, files: RestoreFiles, plan: Plan, loader: KeyL
     """Complete the plan. Raises Refused if the restore would fail, or would lose keys that it must keep."""
     if plan.databases:
         loader.require_database(max(plan.databases))
-    freed: Counter[Address] | None = None  # None: all keys of the target make room.
+    freed: Counter[Address] | None = Counter() if options.is_partial else None  # None: all keys make room.
     if options.replace:
         freed = _plan_deletion(files, plan, loader, options)
-    elif options.overwrites:
-        freed = Counter()
-    elif options.is_partial:
-        freed = Counter()
+    elif options.is_partial and not options.overwrites:
         _plan_additions(console, files, plan, loader, options.only_missing)
     require_capacity(loader, plan.needs, freed, [file.source[1] for file in files.files if file.source])
     loader.require_writable()
@@ -320,7 +317,7 @@ def _plan_libraries(
 def _report_unresponsive_nodes(console: Console, plan: Plan, loader: KeyLoader) -> None:
     """Name the nodes that could not be checked. The restore goes on, because a lost machine is a usual cause for it."""
     router = loader.router
-    concerned = set(map(router.owner, plan.needs.slots))
+    concerned = {router.owners[slot] for slot in plan.needs.slots}
     for replica in loader.replicas:
         if not replica.unreachable_reason:
             continue

@@ -121,7 +121,7 @@ def create_users(loader: KeyLoader, plan: UserPlan) -> None:
         console.warn(f"*** WARNING: A restart drops the new users of nodes without a file: {', '.join(unsaved)}.")
 
 
-def names_of(names: set[bytes] | Mapping[bytes, object]) -> list[str]:
+def names_of(names: set[bytes]) -> list[str]:
     """Return names of users or libraries for a message."""
     return sorted(map(printable_name, names))
 

@@ -75,7 +75,7 @@ def test_node_of_another_cluster_at_the_address_of_a_master_gets_no_command() ->
         router.link(address)
     with pytest.raises(Refused, match="another node answers"):
         router.run(0, [(b"c", (b"SET", b"c", b"1"))])
-    assert router.owner(SLOTS["B"][0]) == address and world.changes == []
+    assert router.owners[SLOTS["B"][0]] == address and world.changes == []
 
 
 def test_masters_are_found_again_after_the_contact_has_swapped_addresses_with_its_replica() -> None:
@@ -87,5 +87,5 @@ def test_masters_are_found_again_after_the_contact_has_swapped_addresses_with_it
     router.refresh(router.contact)
     router.await_owners()
 
-    assert router.owner(0) == master.address and master.address in router.masters
+    assert router.owners[0] == master.address and master.address in router.masters
     assert replica.address not in router.masters
