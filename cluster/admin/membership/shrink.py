@@ -138,19 +138,18 @@ def _checked_plan(
     hosts = read_hosts(view.nodes)
     assignments = [_assignment_of(node, hosts[node.node_id], leaves=node in leaving) for node in view.nodes]
     plan = plan_shrink(assignments, replicas, evens_zones=read_setting(link, "cluster-even-zones") != "no")
-    nodes = {node.node_id: node for node in view.nodes}
     for node in view.nodes:
         require_no_sole_writes(view, node)
         require_other_copy(view, node)
     for node_id, shard_id in plan.moves:
-        require_fit(nodes[shard_id], nodes[node_id])
-    for shard_id, master_id in plan.masters.items():
-        if master_id != shard_id:
-            require_same_persistence(context, nodes[shard_id], nodes[master_id])
+        require_fit(view.node(shard_id), view.node(node_id))
+    for master, successor in (map(view.node, pair) for pair in plan.masters.items()):
+        if successor is not master:
+            require_same_persistence(context, master, successor)
             # The successor may still hold the data of another shard, so only its limit counts.
-            limit = {"maxmemory": read_info(nodes[master_id].link, "memory").get("maxmemory", "0")}
-            if not moving.may_evict and (shortage := memory_shortage(read_info(nodes[shard_id].link, "memory"), limit)):
-                raise Refused(f"[ERR] {nodes[master_id].address} {shortage}. Nothing was changed.", "Raise its limit.")
+            limit = {"maxmemory": read_info(successor.link, "memory").get("maxmemory", "0")}
+            if not moving.may_evict and (shortage := memory_shortage(read_info(master.link, "memory"), limit)):
+                raise Refused(f"[ERR] {successor.address} {shortage}. Nothing was changed.", "Raise its limit.")
     _transfers(context, view, plan, moving).routes(_slots_to_move(view, plan))
     return plan
 
@@ -236,9 +235,8 @@ class _Shrinking:
 
     def _require_spare(self, node: ClusterNode) -> None:
         """Raise Refused unless a node's data can be deleted now."""
-        self._context.wait_until(
-            lambda: not _has_own_keys(node), _WAIT_TIMEOUT_MS, _POLL_MS
-        )  # It deletes the moved keys.
+        # A master deletes the keys that have moved.
+        self._context.wait_until(lambda: not _has_own_keys(node), _WAIT_TIMEOUT_MS, _POLL_MS)
         now = read_myself(node.link)
         if now.slots or now.importing or _has_own_keys(node):
             raise Refused(f"[ERR] {node.address} is a master with slots or keys, contrary to the plan. It keeps them.")

@@ -54,10 +54,6 @@ class Report:
         return next(row for row in self.rows if row.is_myself)
 
     @property
-    def node_id(self) -> str:
-        return self.myself.node_id
-
-    @property
     def can_pause_writes(self) -> bool:
         return release(self.fields) >= (6, 2)
 
@@ -78,7 +74,13 @@ class Blocker:
 
 def blockers(reports: Sequence[Report]) -> list[Blocker]:
     """Return all reasons why a start after a stop might not bring back the same cluster."""
-    return [*unrest(reports), *_refusals(reports), *_rewrites(reports)]
+    found = unrest(reports)
+    found += [Blocker(f"{one.address} refuses SHUTDOWN: {one.refusal}") for one in reports if one.refusal]
+    for report in reports:
+        for field, meaning in _REWRITES.items():
+            if report.fields.get(field) == "1":
+                found.append(Blocker(f"{report.address} {meaning} its append-only file", is_transient=True))
+    return found
 
 
 def unrest(reports: Sequence[Report]) -> list[Blocker]:
@@ -138,19 +140,6 @@ def _absent_nodes(reports: Sequence[Report]) -> Iterator[Blocker]:
         else:
             remedy = f"Start {row.name}, or remove it: {cli_command('del-node', reports[0].address, row.node_id)}"
             yield Blocker(f"{row.name} does not answer", remedy)
-
-
-def _refusals(reports: Sequence[Report]) -> Iterator[Blocker]:
-    for report in reports:
-        if report.refusal:
-            yield Blocker(f"{report.address} refuses SHUTDOWN: {report.refusal}")
-
-
-def _rewrites(reports: Sequence[Report]) -> Iterator[Blocker]:
-    for report in reports:
-        for field, meaning in _REWRITES.items():
-            if report.fields.get(field) == "1":
-                yield Blocker(f"{report.address} {meaning} its append-only file", is_transient=True)
 
 
 def _files(reports: Sequence[Report]) -> Iterator[Blocker]:
