@@ -349,12 +349,10 @@ class LiveModel:
             *self._roles(before, after),
             *self._atomic_migrations(before, after, answers),
         ]
-        if before.is_serving != after.is_serving:
-            events.append(
-                (Severity.GOOD, "The cluster is serving requests")
-                if after.is_serving
-                else (Severity.BAD, "The cluster is refusing requests")
-            )
+        if after.is_serving and not before.is_serving:
+            events.append((Severity.GOOD, "The cluster is serving requests"))
+        elif before.is_serving and not after.is_serving:
+            events.append((Severity.BAD, "The cluster is refusing requests"))
         if events:
             self._growing = None
         for severity, text in events:
@@ -427,13 +425,10 @@ class LiveModel:
                 move = f"A migration of {slots} from {address} to {self._name(job.target_id, after)}"
                 if job.is_open:
                     yield Severity.NOTE, f"{move} is under way"
+                elif (is_watched or job.name in were_open) and job.state == "failed":
+                    yield Severity.BAD, f"{move} failed: {job.message}"
                 elif is_watched or job.name in were_open:
-                    is_failed = job.state == "failed"
-                    yield (
-                        (Severity.BAD, f"{move} failed: {job.message}")
-                        if is_failed
-                        else (Severity.NOTE, f"{move} was cancelled")
-                    )
+                    yield Severity.NOTE, f"{move} was cancelled"
 
     def _moved_slots(self, before: ClusterSnapshot, after: ClusterSnapshot, now_ms: int) -> Iterator[Event]:
         moves = Counter(

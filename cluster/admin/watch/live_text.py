@@ -209,7 +209,7 @@ def node_table(picture: ClusterSnapshot, width: int, height: int) -> list[Line]:
             cells = {"node": (indent + name)[:_NODE_WIDTH_MAX], **_load(node, has_gauge=width >= _GAUGE_COLUMNS)}
             if node.is_master and picture.groups is None:
                 cells["slots"] = str(node.slot_count)
-            state = _shard_state(shard, labels) if is_compact else _state(node)
+            state = _shard_state(shard, labels) if is_compact else [_state(node)]
             rows.append(_Row((mark, colour_of(shard.master)), cells, state))
     widths = {
         heading: max(len(heading), *lengths)
@@ -226,7 +226,7 @@ def node_table(picture: ClusterSnapshot, width: int, height: int) -> list[Line]:
 
 def _urgency(shard: Shard) -> tuple[bool, ...]:
     """Sort unserved slots first, then shards with an error, with a warning, and without a replica."""
-    styles = {style for node in (shard.master, *shard.replicas) for _text, style in _state(node)}
+    styles = {style for _text, style in map(_state, (shard.master, *shard.replicas))}
     is_served = shard.master.is_working or not shard.master.slot_count
     return is_served, BAD not in styles, WARNING not in styles, bool(shard.replicas)
 
@@ -245,12 +245,10 @@ def _line(row: _Row, widths: dict[str, int], style: str) -> Line:
 
 
 def _shard_state(shard: Shard, labels: dict[str, str]) -> Line:
-    state: Line = []
-    if _is_unhealthy(shard.master):
-        state = [*_state(shard.master), ("  ", "")]
+    state = [] if shard.master.is_working and not shard.master.suspected_by else [_state(shard.master), ("  ", "")]
     for node in shard.replicas:
-        [(text, style)] = _state(node)
-        is_well = not _is_unhealthy(node) and text == "in sync"
+        text, style = _state(node)
+        is_well = text == "in sync"
         state += [
             ("● " if is_well else "▲ ", style),
             (labels[node.node_id], ""),
@@ -281,29 +279,23 @@ def _memory_percent(node: NodeState) -> int:
     return 100 * node.memory_bytes // node.memory_limit_bytes if node.memory_limit_bytes else 0
 
 
-def _is_unhealthy(node: NodeState) -> bool:
-    return node.is_failed or node.suspected_by > 0 or not node.is_answering
-
-
-def _state(node: NodeState) -> Line:
-    """Return the state of a node in a few words."""
+def _state(node: NodeState) -> tuple[str, str]:
+    """Return the state of a node in a few words, with their style."""
     if node.is_failed:
-        return [("failed", BAD)]
+        return "failed", BAD
     if node.suspected_by:
-        return [(f"suspected by {node.suspected_by}", BAD)]
+        return f"suspected by {node.suspected_by}", BAD
     if not node.is_answering:
-        return [("no answer", BAD)]
+        return "no answer", BAD
     if node.is_locked:
-        return [("login refused", WARNING)]
+        return "login refused", WARNING
     if node.is_master:
-        if _memory_percent(node) >= _NEARLY_FULL_PERCENT:
-            return [("near maxmemory", WARNING)]
-        return [("ok", GOOD)]
+        return ("near maxmemory", WARNING) if _memory_percent(node) >= _NEARLY_FULL_PERCENT else ("ok", GOOD)
     if not node.is_link_up:
-        return [("not in sync", BAD)]
+        return "not in sync", BAD
     if node.lag_bytes > _LAG_SHOWN_BYTES:
-        return [(f"{short_bytes(node.lag_bytes)} behind", WARNING)]
-    return [("in sync", GOOD)]
+        return f"{short_bytes(node.lag_bytes)} behind", WARNING
+    return "in sync", GOOD
 
 
 def _cut(line: Line, width: int) -> Line:
