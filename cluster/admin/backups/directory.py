@@ -81,7 +81,6 @@ class NewDirectory:
         return File(name, size, digest.hexdigest())
 
     def publish(self) -> None:
-        """Rename the directory to its final name."""
         with refusing_os_errors(self._failure):
             sync_directory(self._temporary)
             MACHINE.files.rename(self._temporary, self.path)

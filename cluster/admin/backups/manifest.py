@@ -36,8 +36,6 @@ _Slot: TypeAlias = Annotated[int, msgspec.Meta(ge=0, lt=SLOT_COUNT)]
 
 @attrs.frozen
 class File:
-    """A file in the directory of a backup."""
-
     name: str
     size: _Count
     sha256: str
@@ -74,8 +72,6 @@ class SingleServer:
 
 @attrs.frozen
 class Manifest:
-    """The description of a whole backup."""
-
     format_version: int
     created_unix_ms: _Count
     shards: tuple[ShardFile, ...]
@@ -97,7 +93,6 @@ class Manifest:
 
 
 def manifest_text(manifest: Manifest) -> str:
-    """Return the content of the manifest's file."""
     return json.dumps(attrs.asdict(manifest), indent=1) + "\n"
 
 

@@ -13,8 +13,6 @@ _FEW_KEYS: Final = 10
 
 
 class Backup(NamedTuple):
-    """A backup in the directory."""
-
     name: str
     manifest: Manifest
     counts: bool = True  # It is complete, and its files have their sizes.

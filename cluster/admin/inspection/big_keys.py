@@ -22,7 +22,6 @@ _COLUMNS: Final = ("bytes", "type", "slot", "node", "db", "key")
 
 
 def show_big_keys(context: Context, view: ClusterView, count: int) -> bool:
-    """Print the ``count`` largest keys of the cluster."""
     console = context.console
     report_missing_masters(context, view)
     rows: list[dict[str, Any]] = []

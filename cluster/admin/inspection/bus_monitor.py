@@ -45,8 +45,6 @@ class MonitorEntry(NamedTuple):
 
 
 class _Listener:
-    """Reads the records of one node."""
-
     def __init__(self, monitor: Monitor, node_id: str) -> None:
         self._monitor, self._node_id = monitor, node_id
         self.connection: Connection | None = None

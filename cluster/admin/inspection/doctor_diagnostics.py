@@ -35,16 +35,12 @@ from cluster.base.net.certificates import end_unix_s
 
 
 class Severity(enum.Enum):
-    """The severity of a finding."""
-
     ERROR = "ERR"
     WARNING = "WARNING"
 
 
 @attrs.frozen
 class Finding:
-    """A problem, with advice."""
-
     severity: Severity
     text: str
     advice: str = ""

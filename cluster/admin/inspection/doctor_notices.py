@@ -50,7 +50,6 @@ def lost_writes(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
 
 
 def index_builds(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
-    """Find the nodes that build search indexes."""
     for report in reports:
         if (percent := build_percent(report.fields)) is not None:
             yield Finding(

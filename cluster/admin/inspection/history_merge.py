@@ -33,8 +33,6 @@ _OPPOSITES: Final = {
 
 @attrs.frozen
 class EventReport:
-    """The events of one node."""
-
     node: Party
     events: tuple[Event, ...]
     ahead_ms: int = 0

@@ -41,7 +41,6 @@ def show_keys(context: Context, view: ClusterView) -> dict[ClusterNode, int]:
 
 
 def show_info(context: Context, view: ClusterView) -> None:
-    """Run the command ``info``."""
     masters = []
     for node, keys in show_keys(context, view).items():
         counts = {"keys": keys, "slots": len(node.slots), "replicas": node.replica_count}

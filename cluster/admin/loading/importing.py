@@ -52,8 +52,6 @@ _TTL_ERROR_MS: Final = 2000
 
 @attrs.frozen
 class ImportOptions:
-    """The source and the options of the command."""
-
     source: Address
     credentials: Credentials
     database: int = 0  # Of a single server. Its keys go to database 0. With 0, a target with a plain port gets all.
@@ -112,8 +110,6 @@ def import_keys(context: Context, contact: Address, options: ImportOptions) -> b
 
 
 class _Import:
-    """One run of the command."""
-
     def __init__(self, source: KeyRouter, loader: KeyLoader, options: ImportOptions) -> None:
         self._console = source.context.console
         self._source = source
@@ -160,7 +156,6 @@ class _Import:
     # Before and after
 
     def _check(self) -> None:
-        """Raise Refused if the import cannot work."""
         targets = {info.get("run_id") for info in self._loader.infos.values()}
         histories = {info.get("master_replid") for info in self._loader.infos.values()}
         for address, info in self._infos.items():

@@ -59,8 +59,6 @@ _Batch: TypeAlias = tuple[list[Entry], list[Request], list[Entry]]
 
 
 class Presence(enum.Enum):
-    """The states of a key at the target."""
-
     ABSENT = enum.auto()
     SAME = enum.auto()
     DIFFERENT = enum.auto()
@@ -121,7 +119,6 @@ class KeyLoader:
         self._changed_keys: set[tuple[int, bytes]] = set()
 
     def require_database(self, database: int) -> None:
-        """Raise Refused if a node lacks a database."""
         for address in self.all_infos:
             try:
                 self.router.link(address, database, may_load=True)

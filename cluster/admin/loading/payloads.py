@@ -95,7 +95,6 @@ class Format:
 
     @classmethod
     def of(cls, infos: Sequence[Mapping[str, str]], bulk_bytes: int, request_bytes: int) -> Format:
-        """Return the format for nodes with these fields of INFO."""
         versions = frozenset.intersection(*map(_versions_read_by, infos))
         return cls(versions, any(map(is_hashslot, infos)), bulk_bytes, request_bytes - _REQUEST_ROOM)
 

@@ -65,7 +65,6 @@ _FIELD_EXPIRY_BYTES: Final = 120
 
 
 def costs_of(info: Mapping[str, str]) -> Costs:
-    """Return the costs of the node with this INFO."""
     if not is_hashslot(info):
         return _OF_REDIS
     # The C extension stores the keys, and the mixed build has it too.
@@ -73,7 +72,6 @@ def costs_of(info: Mapping[str, str]) -> Costs:
 
 
 def memory_of(entry: Entry, shape: Shape, costs: Costs) -> int:
-    """Estimate the memory for a key."""
     for_key, for_element = _KINDS[shape.kind][costs.column]
     size = len(entry.key) + for_key + shape.text_bytes * costs.text_percent // 100 + for_element * shape.elements
     size += costs.stream_word * shape.words + _FIELD_EXPIRY_BYTES * shape.expiring_fields

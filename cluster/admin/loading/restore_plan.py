@@ -42,8 +42,6 @@ _SKIP_HINT: Final = "--skip-unreadable restores the rest."
 
 @attrs.frozen
 class RestoreOptions:
-    """The options of the command."""
-
     replace: bool = False
     only_checks: bool = False
     users: bool | None = None  # --users or --no-users.

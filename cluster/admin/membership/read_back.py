@@ -46,7 +46,6 @@ def require_master(replica: ClusterNode, master: ClusterNode) -> None:
 
 
 def require_forgotten(context: Context, nodes: Collection[ClusterNode], removed_ids: Set[str]) -> None:
-    """Raise Refused if one of the nodes lists a removed node."""
     for node in context.console.track("Asking the nodes", nodes):
         for row in read_nodes(node.link, only=removed_ids):
             if row.node_id in removed_ids:

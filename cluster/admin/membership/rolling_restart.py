@@ -45,8 +45,6 @@ _POLL_MS: Final = 250
 
 @attrs.define
 class RollingRestart:
-    """A rolling restart in progress."""
-
     context: Context
     command: str
     wait_ms: int  # The limit for each wait.

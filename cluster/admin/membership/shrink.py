@@ -58,7 +58,6 @@ class ShrinkRequest:
 
 
 def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: MigrationOptions) -> bool:
-    """Run the command ``shrink``."""
     console = context.console
     view = _complete_view(context, contact)
     if not request.simulate:

@@ -24,8 +24,6 @@ from cluster.slots.placement import MINIMUM_MASTERS, NewNode, choose_master
 
 @attrs.frozen
 class NodeAssignment:
-    """A node with its current assignment in the cluster."""
-
     node_id: str
     shard_id: str  # The id of its master, or its own.
     slot_count: int = 0

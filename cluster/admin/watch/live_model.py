@@ -53,8 +53,6 @@ class Event:
 
 @attrs.frozen
 class NodeState:
-    """The state of one node at one moment."""
-
     node_id: str
     address: Address
     master_id: str | None  # None for a master.
@@ -84,8 +82,6 @@ class NodeState:
 
 @attrs.frozen
 class Shard:
-    """A master with its replicas."""
-
     master: NodeState
     replicas: tuple[NodeState, ...]
 
@@ -471,7 +467,6 @@ def _members(tables: Sequence[Sequence[NodeRow]]) -> tuple[dict[str, NodeRow], d
 
 
 def _timeline_event(event: noted.Event) -> Event:
-    """Return an event of ``history`` as a line of the timeline."""
     has_crashed = event.kind is noted.EventKind.STARTED and event.cause is Cause.CRASH
     is_bad = has_crashed or event.kind in (noted.EventKind.FAILED, noted.EventKind.KEPT)
     is_good = event.kind in (noted.EventKind.FAILOVER, noted.EventKind.BACK)

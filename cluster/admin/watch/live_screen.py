@@ -35,8 +35,6 @@ _CURVES = {  # By field of Totals: the title, and the format of a value.
 
 
 class Panel(Static):
-    """A text panel that is redrawn when it is resized."""
-
     def on_resize(self) -> None:
         assert isinstance(self.app, LiveView)
         self.app.call_after_refresh(self.app.draw)
