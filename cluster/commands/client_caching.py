@@ -10,7 +10,7 @@ from bisect import bisect_right
 
 from cluster.base import errors
 from cluster.base.errors import CommandError
-from cluster.base.resp.encode import MINUS_ONE, OK, array, bulk, integer
+from cluster.base.resp.encode import MINUS_ONE, OK, bulk, bulk_array, integer
 from cluster.store.sessions.arguments import parse_integer
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.session import Session
@@ -149,12 +149,12 @@ def client_getredir(client: Session, argv: list[bytes]) -> bytes:
 @command("client|trackinginfo")
 def client_trackinginfo(client: Session, argv: list[bytes]) -> bytes:
     record = client.tracking
-    return client.encoder.map(
-        [
-            *(bulk(b"flags"), client.encoder.set([bulk(flag) for flag in _flags(record)])),
-            *(bulk(b"redirect"), MINUS_ONE if record is None else integer(record.redirect_id)),
-            *(bulk(b"prefixes"), array([] if record is None else [bulk(prefix) for prefix in sorted(record.prefixes)])),
-        ]
+    return client.encoder.fields(
+        {
+            b"flags": client.encoder.set([bulk(flag) for flag in _flags(record)]),
+            b"redirect": MINUS_ONE if record is None else integer(record.redirect_id),
+            b"prefixes": bulk_array([] if record is None else sorted(record.prefixes)),
+        }
     )
 
 

@@ -134,32 +134,21 @@ def function_list(client: Session, argv: list[bytes]) -> bytes:
 
 
 def _describe_library(client: Session, library: Library, *, with_code: bool) -> bytes:
-    parts = [
-        bulk(b"library_name"),
-        bulk(library.name),
-        bulk(b"engine"),
-        bulk(ENGINE_NAME),
-        bulk(b"functions"),
-        array([_describe_function(client, function) for function in library.functions.values()]),
-    ]
+    fields = {
+        b"library_name": bulk(library.name),
+        b"engine": bulk(ENGINE_NAME),
+        b"functions": array([_describe_function(client, function) for function in library.functions.values()]),
+    }
     if with_code:
-        parts += [bulk(b"library_code"), bulk(library.code)]
-    return client.encoder.map(parts)
+        fields[b"library_code"] = bulk(library.code)
+    return client.encoder.fields(fields)
 
 
 def _describe_function(client: Session, function: Function) -> bytes:
     proto = client.encoder
     flags = [simple(name) for name, flag in FLAG_NAMES.items() if function.flags & flag]
-    return proto.map(
-        [
-            bulk(b"name"),
-            bulk(function.name),
-            bulk(b"description"),
-            proto.bulk_or_null(function.description),
-            bulk(b"flags"),
-            proto.set(flags),
-        ]
-    )
+    description = proto.bulk_or_null(function.description)
+    return proto.fields({b"name": bulk(function.name), b"description": description, b"flags": proto.set(flags)})
 
 
 @command("function|stats")
@@ -172,27 +161,13 @@ def function_stats(client: Session, argv: list[bytes]) -> bytes:
     elif run.is_eval:
         raise CommandError(scripting.busy_text())
     else:
-        running = proto.map(
-            [
-                bulk(b"name"),
-                bulk(run.name),
-                bulk(b"command"),
-                bulk_array(run.argv),
-                bulk(b"duration_ms"),
-                integer(clock.monotonic_ms() - run.began_ms),
-            ]
-        )
+        duration = integer(clock.monotonic_ms() - run.began_ms)
+        running = proto.fields({b"name": bulk(run.name), b"command": bulk_array(run.argv), b"duration_ms": duration})
     collection: Collection = scripting.functions.current
-    counts = proto.map(
-        [
-            bulk(b"libraries_count"),
-            integer(len(collection.libraries)),
-            bulk(b"functions_count"),
-            integer(len(collection.functions)),
-        ]
+    counts = proto.fields(
+        {b"libraries_count": integer(len(collection.libraries)), b"functions_count": integer(len(collection.functions))}
     )
-    engines = proto.map([bulk(ENGINE_NAME), counts])
-    return proto.map([bulk(b"running_script"), running, bulk(b"engines"), engines])
+    return proto.fields({b"running_script": running, b"engines": proto.fields({ENGINE_NAME: counts})})
 
 
 @command("function|kill")

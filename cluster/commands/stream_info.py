@@ -53,15 +53,6 @@ def _consumer_count(group: Group) -> int:
     return len(group.consumers) - (RELEASED in group.consumers and group.consumers[RELEASED].is_hidden())
 
 
-def _map(client: Session, fields: dict[bytes, bytes]) -> bytes:
-    """Encode a map of names to encoded values."""
-    parts: list[bytes] = []
-    for name, value in fields.items():
-        parts.append(bulk(name))
-        parts.append(value)
-    return client.encoder.map(parts)
-
-
 @command("xinfo|stream")
 def xinfo_stream(client: Session, argv: list[bytes]) -> bytes:
     """Handle XINFO STREAM key [FULL [COUNT count]]."""
@@ -83,32 +74,27 @@ def xinfo_stream(client: Session, argv: list[bytes]) -> bytes:
             b"first-entry": first or client.encoder.null,
             b"last-entry": last or client.encoder.null,
         }
-        return _map(client, fields)
+        return client.encoder.fields(fields)
     count = _parse_full(argv)
     fields[b"entries"] = encode_range(stream, 0, MAX_ID, count)
     groups = _groups(stream)
     fields[b"groups"] = array([_full_group(client, stream, name, group, count) for name, group in groups])
-    return _map(client, fields)
+    return client.encoder.fields(fields)
 
 
 def _parse_full(argv: list[bytes]) -> int:
     """Parse FULL [COUNT count] and return the count, 0 for all. Raises CommandError."""
     options = argv[3:]
-    if len(options) not in (1, 3) or options[0].upper() != b"FULL":
+    if len(options) not in (1, 3) or [word.upper() for word in options[:2]] not in ([b"FULL"], [b"FULL", b"COUNT"]):
         raise errors.subcommand_syntax_error(argv[0], argv[1])
-    if len(options) == 1:
-        return _FULL_COUNT
-    if options[1].upper() != b"COUNT":
-        raise errors.subcommand_syntax_error(argv[0], argv[1])
-    count = parse_integer(options[2])
+    count = parse_integer(options[2]) if len(options) == 3 else _FULL_COUNT
     return count if count >= 0 else _FULL_COUNT
 
 
 def _full_group(client: Session, stream: StreamValue, name: bytes, group: Group, count: int) -> bytes:
     pending = [_delivery(entry, [owner_reply(entry)]) for entry in islice(group.pending.ascending(), count or None)]
     consumers = [_full_consumer(client, consumer, count) for consumer in _consumers(group)]
-    return _map(
-        client,
+    return client.encoder.fields(
         {
             b"name": bulk(name),
             b"last-delivered-id": id_reply(group.last_id),
@@ -123,8 +109,7 @@ def _full_group(client: Session, stream: StreamValue, name: bytes, group: Group,
 
 def _full_consumer(client: Session, consumer: Consumer, count: int) -> bytes:
     pending = [_delivery(entry, []) for entry in islice(consumer.pending.ascending(), count or None)]
-    return _map(
-        client,
+    return client.encoder.fields(
         {
             b"name": bulk(consumer.name),
             b"seen-time": integer(consumer.seen_ms),
@@ -161,8 +146,7 @@ def xinfo_groups(client: Session, argv: list[bytes]) -> bytes:
     """Handle XINFO GROUPS key."""
     stream = _read_stream(client, argv[2])
     groups = [
-        _map(
-            client,
+        client.encoder.fields(
             {
                 b"name": bulk(name),
                 b"consumers": integer(_consumer_count(group)),
@@ -185,8 +169,7 @@ def xinfo_consumers(client: Session, argv: list[bytes]) -> bytes:
         raise no_such_group(argv[2], argv[3])
     now_ms = client.db.keyspace.now_ms
     consumers = [
-        _map(
-            client,
+        client.encoder.fields(
             {
                 b"name": bulk(consumer.name),
                 b"pending": integer(len(consumer.pending)),

@@ -94,15 +94,11 @@ class Encoder:
         """Encode the header of a map of ``pairs`` key-value pairs; that of a flat array in RESP2."""
         return b"*%d\r\n" % (2 * pairs)
 
-    def set_header(self, count: int) -> bytes:
-        """Encode the header of a set; that of an array in RESP2."""
-        return b"*%d\r\n" % count
-
     def push_header(self, count: int) -> bytes:
         """Encode the header of an out-of-band message; that of an array in RESP2."""
         return b"*%d\r\n" % count
 
-    def verbatim(self, text: bytes, kind: bytes = b"txt") -> bytes:
+    def verbatim(self, text: bytes) -> bytes:
         """Encode a text for human readers; a bulk string in RESP2."""
         return bulk(text)
 
@@ -110,9 +106,13 @@ class Encoder:
         """Encode a map from encoded parts: key, value, key, value …"""
         return _behind(self.map_header(len(parts) // 2), parts)
 
+    def fields(self, values: dict[bytes, bytes]) -> bytes:
+        """Encode a map of names to encoded values."""
+        return self.map([part for name, value in values.items() for part in (bulk(name), value)])
+
     def set(self, parts: Sequence[bytes]) -> bytes:
-        """Encode a set from encoded parts."""
-        return self.set_header(len(parts)) + b"".join(parts)
+        """Encode a set from encoded parts; an array in RESP2."""
+        return array(parts)
 
     def push(self, parts: Sequence[bytes]) -> bytes:
         """Encode an out-of-band message from encoded parts."""
@@ -135,14 +135,14 @@ class _Resp3Encoder(Encoder):
     def map_header(self, pairs: int) -> bytes:
         return b"%%%d\r\n" % pairs
 
-    def set_header(self, count: int) -> bytes:
-        return b"~%d\r\n" % count
+    def set(self, parts: Sequence[bytes]) -> bytes:
+        return _behind(b"~%d\r\n" % len(parts), parts)
 
     def push_header(self, count: int) -> bytes:
         return b">%d\r\n" % count
 
-    def verbatim(self, text: bytes, kind: bytes = b"txt") -> bytes:
-        return b"=%d\r\n%b:%b\r\n" % (len(text) + 4, kind, text)
+    def verbatim(self, text: bytes) -> bytes:
+        return b"=%d\r\ntxt:%b\r\n" % (len(text) + 4, text)
 
 
 def _encoders(double_text: Callable[[float], bytes]) -> dict[int, Encoder]:

@@ -86,25 +86,25 @@ def getuser(client: Session, argv: list[bytes]) -> bytes:
     user = client.server.acl.find(argv[2])
     if user is None:
         return client.encoder.null
-    return client.encoder.map(
-        [
-            *(bulk(b"flags"), client.encoder.set([bulk(flag) for flag in user_flags(user)])),
-            *(bulk(b"passwords"), bulk_array(_shown_to(client, user).passwords)),
-            *_selector_fields(user.root),
-            bulk(b"selectors"),
-            array([client.encoder.map(_selector_fields(selector)) for selector in user.selectors[1:]]),
-        ]
+    return client.encoder.fields(
+        {
+            b"flags": client.encoder.set([bulk(flag) for flag in user_flags(user)]),
+            b"passwords": bulk_array(_shown_to(client, user).passwords),
+            **_selector_fields(user.root),
+            b"selectors": array([client.encoder.fields(_selector_fields(selector)) for selector in user.selectors[1:]]),
+        }
     )
 
 
-def _selector_fields(selector: Selector) -> list[bytes]:
-    databases = (bulk(b"databases"), bulk(describe_databases(selector)))
-    return [
-        *(bulk(b"commands"), bulk(describe_commands(selector))),
-        *(bulk(b"keys"), bulk(describe_keys(selector))),
-        *(bulk(b"channels"), bulk(describe_channels(selector))),
-        *(databases if selector.catalog.compat_mode.acl_has_database_rules else ()),
-    ]
+def _selector_fields(selector: Selector) -> dict[bytes, bytes]:
+    fields = {
+        b"commands": bulk(describe_commands(selector)),
+        b"keys": bulk(describe_keys(selector)),
+        b"channels": bulk(describe_channels(selector)),
+    }
+    if selector.catalog.compat_mode.acl_has_database_rules:
+        fields[b"databases"] = bulk(describe_databases(selector))
+    return fields
 
 
 @command("acl|list")
@@ -206,20 +206,17 @@ def log(client: Session, argv: list[bytes]) -> bytes:
 def _describe_entry(client: Session, entry: LogEntry, now_ms: int) -> bytes:
     # The name of an unknown user is a password if a client has swapped the arguments of AUTH.
     is_hidden = client.server.acl.find(entry.user_name) is None and not client.user.may_run(b"acl|setuser")
-    numbers = (
-        *(bulk(b"entry-id"), integer(entry.number)),
-        *(bulk(b"timestamp-created"), integer(entry.created_ms)),
-        *(bulk(b"timestamp-last-updated"), integer(entry.at_ms)),
-    )
-    return client.encoder.map(
-        [
-            *(bulk(b"count"), integer(entry.count)),
-            *(bulk(b"reason"), bulk(entry.reason.name.lower().replace("_", "-").encode())),
-            *(bulk(b"context"), bulk(entry.context.encode())),
-            *(bulk(b"object"), bulk(entry.subject)),
-            *(bulk(b"username"), bulk(b"(redacted)" if is_hidden else entry.user_name)),
-            *(bulk(b"age-seconds"), client.encoder.double((now_ms - entry.at_ms) / 1000)),
-            *(bulk(b"client-info"), bulk(entry.client_info)),
-            *(numbers if client.server.settings.compat_mode.acl_log_has_ids else ()),
-        ]
-    )
+    fields = {
+        b"count": integer(entry.count),
+        b"reason": bulk(entry.reason.name.lower().replace("_", "-").encode()),
+        b"context": bulk(entry.context.encode()),
+        b"object": bulk(entry.subject),
+        b"username": bulk(b"(redacted)" if is_hidden else entry.user_name),
+        b"age-seconds": client.encoder.double((now_ms - entry.at_ms) / 1000),
+        b"client-info": bulk(entry.client_info),
+    }
+    if client.server.settings.compat_mode.acl_log_has_ids:
+        fields[b"entry-id"] = integer(entry.number)
+        fields[b"timestamp-created"] = integer(entry.created_ms)
+        fields[b"timestamp-last-updated"] = integer(entry.at_ms)
+    return client.encoder.fields(fields)

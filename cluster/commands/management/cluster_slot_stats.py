@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from cluster.base import errors
 from cluster.base.errors import CommandError
-from cluster.base.resp.encode import array, bulk, integer
+from cluster.base.resp.encode import array, integer
 from cluster.commands.management.cluster_shared import cluster_state, parse_slot
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots
@@ -38,8 +38,8 @@ def cluster_slot_stats(client: Session, argv: list[bytes]) -> bytes:
             raise errors.subcommand_syntax_error(argv[0], argv[1])
 
     def describe(slot: int) -> bytes:
-        fields = [field for name, value in metrics.items() for field in (bulk(name), integer(value(slot)))]
-        return array([integer(slot), client.encoder.map(fields)])
+        fields = {name: integer(value(slot)) for name, value in metrics.items()}
+        return array([integer(slot), client.encoder.fields(fields)])
 
     return array([describe(slot) for slot in slots])
 

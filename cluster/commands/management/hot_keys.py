@@ -178,8 +178,7 @@ def hotkeys_get(client: Session, argv: list[bytes]) -> bytes:
         (b"by-cpu-time-us", options.tracks_cpu, _flat(by_cpu)),
         (b"by-net-bytes", options.tracks_net, _flat(_hottest(client, found.by_net_bytes, options.count))),
     ]
-    parts = [part for name, is_shown, value in fields if is_shown for part in (bulk(name), value)]
-    return array([client.encoder.map(parts)])
+    return array([client.encoder.fields({name: value for name, is_shown, value in fields if is_shown})])
 
 
 def _microseconds(nanoseconds: int) -> int:

@@ -31,10 +31,7 @@ def _statuses(proto: Encoder, words: list[str]) -> bytes:
 def _encode(proto: Encoder, value: Any, *, field: str = "") -> bytes:
     """Encode a recorded value with the RESP type that Redis uses for this field."""
     if isinstance(value, dict):
-        parts = []
-        for name, item in value.items():
-            parts += [bulk(name.encode()), _encode(proto, item, field=name)]
-        return proto.map(parts)
+        return proto.fields({name.encode(): _encode(proto, item, field=name) for name, item in value.items()})
     if isinstance(value, list):
         if field in {"flags", "doc_flags"}:
             return _statuses(proto, value)

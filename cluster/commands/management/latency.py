@@ -15,7 +15,7 @@ import attrs
 
 from cluster.base import clock
 from cluster.base.errors import CommandError
-from cluster.base.resp.encode import EMPTY_ARRAY, array, bulk, integer
+from cluster.base.resp.encode import EMPTY_ARRAY, Encoder, array, bulk, integer
 from cluster.store.sessions.registry import Command, command
 from cluster.store.sessions.session import Session
 
@@ -38,7 +38,7 @@ def _bucket_end_us(bucket: int) -> int:
     return ((1 << bucket) + (1 << (bucket - 7)) - 1) // 1000
 
 
-def _histogram(proto: Any, row: Command) -> bytes:
+def _histogram(proto: Encoder, row: Command) -> bytes:
     buckets = row.latencies
     counts = [
         sum(buckets[: _FIRST_BUCKET + 1]),
@@ -49,7 +49,7 @@ def _histogram(proto: Any, row: Command) -> bytes:
     for bucket, count, total in zip(range(_FIRST_BUCKET, _LAST_BUCKET + 1), counts, accumulate(counts), strict=True):
         if count:
             pairs += [integer(_bucket_end_us(bucket)), integer(total)]
-    return bytes(proto.map([bulk(b"calls"), integer(sum(counts)), bulk(b"histogram_usec"), proto.map(pairs)]))
+    return proto.fields({b"calls": integer(sum(counts)), b"histogram_usec": proto.map(pairs)})
 
 
 def _named(server: Server, names: Iterable[bytes]) -> Iterable[Command]:
