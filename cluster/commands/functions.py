@@ -18,15 +18,20 @@ from cluster.store.persistence.function_payload import dump_libraries, restore_l
 from cluster.store.persistence.rdb_format import describe_newer, is_newer
 from cluster.store.scripting.flags import FLAG_NAMES
 from cluster.store.scripting.functions import ENGINE_NAME, LOAD_TIMEOUT_MS, Collection, Function, Library, LibraryError
-from cluster.store.sessions.registry import Flag, command
+from cluster.store.sessions.registry import Flag, Handler, command
 from cluster.store.sessions.session import Session
 
 _RESTORE_POLICIES: Final = (b"flush", b"append", b"replace")
 
 
-def _change(client: Session, argv: list[bytes], run: Callable[[Session, list[bytes]], bytes]) -> bytes | None:
-    sharing = client.server.sharing
-    return run(client, argv) if sharing is None else sharing.change_libraries(client, argv, run)
+def _changes_libraries(run: Callable[[Session, list[bytes]], bytes]) -> Handler:
+    """Wrap a handler, so that its change reaches the other shards if the cluster shares its functions."""
+
+    def handler(client: Session, argv: list[bytes]) -> bytes | None:
+        sharing = client.server.sharing
+        return run(client, argv) if sharing is None else sharing.change_libraries(client, argv, run)
+
+    return handler
 
 
 @command("fcall", Flag.MAY_REPLICATE, Flag.RUNS_SCRIPT)
@@ -51,11 +56,8 @@ def _fcall(client: Session, argv: list[bytes], *, is_read_only: bool) -> bytes:
 
 
 @command("function|load")
-def function_load(client: Session, argv: list[bytes]) -> bytes | None:
-    return _change(client, argv, _load)
-
-
-def _load(client: Session, argv: list[bytes]) -> bytes:
+@_changes_libraries
+def function_load(client: Session, argv: list[bytes]) -> bytes:
     replace = False
     for option in argv[2:-1]:
         if option.lower() != b"replace":
@@ -76,11 +78,8 @@ def _load(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("function|delete")
-def function_delete(client: Session, argv: list[bytes]) -> bytes | None:
-    return _change(client, argv, _delete)
-
-
-def _delete(client: Session, argv: list[bytes]) -> bytes:
+@_changes_libraries
+def function_delete(client: Session, argv: list[bytes]) -> bytes:
     collection: Collection = client.server.scripting.functions.current
     library = collection.libraries.get(argv[2])
     if library is None:
@@ -92,11 +91,8 @@ def _delete(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("function|flush")
-def function_flush(client: Session, argv: list[bytes]) -> bytes | None:
-    return _change(client, argv, _flush)
-
-
-def _flush(client: Session, argv: list[bytes]) -> bytes:
+@_changes_libraries
+def function_flush(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 3:
         raise errors.subcommand_syntax_error(b"FUNCTION", argv[1])
     if len(argv) == 3 and argv[2].lower() not in (b"sync", b"async"):
@@ -182,11 +178,8 @@ def function_dump(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("function|restore")
-def function_restore(client: Session, argv: list[bytes]) -> bytes | None:
-    return _change(client, argv, _restore)
-
-
-def _restore(client: Session, argv: list[bytes]) -> bytes:
+@_changes_libraries
+def function_restore(client: Session, argv: list[bytes]) -> bytes:
     if len(argv) > 4:
         raise errors.subcommand_syntax_error(b"FUNCTION", argv[1])
     policy = argv[3].lower() if len(argv) == 4 else b"append"

@@ -17,19 +17,11 @@ def module_list(client: Session, argv: list[bytes]) -> bytes:
 
 
 @command("module|load", Flag.PROTECTED)
-def module_load(client: Session, argv: list[bytes]) -> bytes:
-    raise _not_loaded(client, argv[2])
-
-
 @command("module|loadex", Flag.PROTECTED)
-def module_loadex(client: Session, argv: list[bytes]) -> bytes:
-    raise _not_loaded(client, argv[2])
-
-
-def _not_loaded(client: Session, path: bytes) -> CommandError:
-    name = path.decode("utf-8", "backslashreplace")
+def module_load(client: Session, argv: list[bytes]) -> bytes:
+    name = argv[2].decode("utf-8", "backslashreplace")
     client.server.log.warning(f"Module {name} failed to load: this server cannot load modules")
-    return CommandError(b"ERR Error loading the extension. Please check the server logs.")
+    raise CommandError(b"ERR Error loading the extension. Please check the server logs.")
 
 
 @command("module|unload", Flag.PROTECTED)
