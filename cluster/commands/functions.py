@@ -61,7 +61,7 @@ def function_load(client: Session, argv: list[bytes]) -> bytes:
     replace = False
     for option in argv[2:-1]:
         if option.lower() != b"replace":
-            raise CommandError(b"ERR Unknown option given: " + option.split(b"\0", 1)[0])
+            raise CommandError(b"ERR Unknown option given: " + errors.quoted(option))
         replace = True
     server = client.server
     # Libraries from our master or our own AOF must be loaded, so there is no time limit.
@@ -118,7 +118,7 @@ def function_list(client: Session, argv: list[bytes]) -> bytes:
             if pattern is None:
                 raise CommandError(b"ERR library name argument was not given")
         else:
-            raise CommandError(b"ERR Unknown argument " + word.split(b"\0", 1)[0])
+            raise CommandError(b"ERR Unknown argument " + errors.quoted(word))
     collection: Collection = client.server.scripting.functions.current
     return array(
         [

@@ -18,7 +18,6 @@ Source: networking.c (processMultibulkBuffer), crc16.c.
 from __future__ import annotations
 
 import marshal
-import math
 import os
 import re
 from binascii import crc_hqx
@@ -188,10 +187,6 @@ def format_double(value: float) -> bytes:
         whole = int(value)
         if whole == value and whole:  # Exclude -0, which is formatted as "-0".
             return b"%d" % whole
-    if math.isinf(value):
-        return b"inf" if value > 0 else b"-inf"
-    if math.isnan(value):
-        return b"nan"
     return b"%.17g" % value
 
 

@@ -9,12 +9,12 @@ from typing import Final
 
 from cluster.base.errors import DeepDamage
 from cluster.base.native.choice import chosen
+from cluster.base.native.kernel import parse_int64
 
 _INTEGER_LIMIT: Final = float((1 << 63) // 2)
 HEADER: Final = struct.Struct("<IH")
 END: Final = 0xFF
 COUNT_UNKNOWN: Final = 0xFFFF
-_INT64_TEXT_MAX_BYTES: Final = 20
 # Data bytes of the encodings 0xF1 to 0xF4, which are signed integers.
 INTEGER_WIDTHS: Final = {0xF1: 2, 0xF2: 3, 0xF3: 4, 0xF4: 8}
 _TEXTS_7: Final = [b"%d" % number for number in range(0x80)]
@@ -80,8 +80,6 @@ def encode_in_python(entries: Iterable[bytes | float]) -> bytes:
 
 def compact_score_text(score: float) -> bytes:
     """Format a score as Redis stores it in a listpack: an integer if possible, else 17 significant digits."""
-    if math.isinf(score):
-        return b"inf" if score > 0 else b"-inf"
     if abs(score) <= _INTEGER_LIMIT and score.is_integer() and (score or math.copysign(1, score) > 0):
         return b"%d" % int(score)
     return b"%.17g" % score
@@ -89,11 +87,9 @@ def compact_score_text(score: float) -> bytes:
 
 def encode_entry(entry: bytes) -> bytes:
     """Encode an entry without its backward length. The canonical text of an integer becomes an integer."""
+    if (number := parse_int64(entry)) is not None:
+        return _encode_integer(number)
     size = len(entry)
-    if 0 < size <= _INT64_TEXT_MAX_BYTES and (entry[1:] if entry[0] == 0x2D else entry).isdigit():
-        number = int(entry)
-        if -(1 << 63) <= number < 1 << 63 and b"%d" % number == entry:
-            return _encode_integer(number)
     if size < 64:
         return bytes((0x80 | size,)) + entry
     if size < 4096:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
-from cluster.base.native import lzf
+from cluster.base.native import kernel, lzf
 from cluster.base.native.choice import chosen
 
 
@@ -65,25 +65,13 @@ def encode_integer(number: int) -> bytes | None:
     return None
 
 
-def encode_text(text: bytes) -> bytes | None:
-    """Encode a text as an integer if it is the canonical text of one with up to 32 bits; otherwise return None."""
-    if not 0 < len(text) <= _INTEGER_TEXT_MAX_BYTES:
-        return None
-    digits = text[1:] if text[0] == 0x2D else text
-    if not digits.isdigit():
-        return None
-    number = int(text)
-    # int() also accepts "007" and "-0", which would change when read back.
-    return encode_integer(number) if b"%d" % number == text else None
-
-
 def _encode_one(text: bytes, compress: bool) -> bytes:
     """Encode a string in the shortest of its three forms: integer, LZF, or length and bytes."""
     size = len(text)
     if size <= _INTEGER_TEXT_MAX_BYTES:
         # No integer begins with a byte above "9", but most short strings do.
-        encoded = encode_text(text) if text < b":" else None
-        if encoded is not None:
+        number = kernel.parse_int64(text) if text < b":" else None
+        if number is not None and (encoded := encode_integer(number)) is not None:
             return encoded
     elif compress and size >= COMPRESS_MIN_BYTES:
         # The header of a compressed string has two lengths. It must therefore save at least four bytes.

@@ -43,11 +43,9 @@ def _integer_bytes(number: int) -> int:
 
 def _text_bytes(text: bytes) -> int:
     """Return the size of a string in a listpack, which stores the text of an integer as an integer."""
+    if (number := kernel.parse_int64(text)) is not None:
+        return _integer_bytes(number)
     size = len(text)
-    if 0 < size <= 20 and text.removeprefix(b"-").isdigit():
-        number = int(text)
-        if b"%d" % number == text and -_INT64_MAX - 1 <= number <= _INT64_MAX:
-            return _integer_bytes(number)
     encoded = size + (1 if size < 64 else 2 if size < 4096 else 5)
     return encoded + (1 if encoded < 128 else 2 if encoded < 16383 else 3 if encoded < 2097151 else 4)
 

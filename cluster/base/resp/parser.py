@@ -274,7 +274,7 @@ class RequestParser:
         end = self._line_end(b"\r", start, b"too big mbulk count string")
         if end < 0 or end + 2 > len(self._buffer):
             return None
-        count = parse_length(self._buffer[start + 1 : end])
+        count = kernel.parse_int64(self._buffer[start + 1 : end])
         if count is None or count > MAX_ARGUMENTS:
             self._fail(b"invalid multibulk length")
             return None
@@ -335,7 +335,7 @@ class RequestParser:
             got = buffer[start : start + 1].translate(_LINE_ENDS_TO_SPACES)
             self._fail(b"expected '$', got '%b'" % got)
             return -1
-        size = parse_length(buffer[start + 1 : end])
+        size = kernel.parse_int64(buffer[start + 1 : end])
         if size is None or not 0 <= size <= self.limits.max_bulk_bytes:
             self._fail(b"invalid bulk length")
             return -1
@@ -422,17 +422,6 @@ def _scan_single_words(data: bytes, requests: list[list[bytes]]) -> int:
         requests.append([line])
         taken += len(line) + 2
     return taken
-
-
-def parse_length(text: bytes) -> int | None:
-    """Return the number that ``text`` spells as Redis requires: 64 bits, no ``+``, no leading zero. Else None."""
-    if text == b"0":
-        return 0
-    digits = text[1:] if text.startswith(b"-") else text
-    if len(text) > 20 or not digits.isdigit() or digits.startswith(b"0"):
-        return None
-    number = int(text)
-    return number if -(2**63) <= number < 2**63 else None
 
 
 def split_inline(line: bytes) -> list[bytes] | None:

@@ -25,4 +25,4 @@ def needs_quotes(value: bytes) -> bool:
 
 def c_string(word: bytes) -> bytes:
     """Return the part of a word that C's string functions see: up to the first NUL byte."""
-    return word.partition(b"\0")[0] if b"\0" in word else word
+    return word[: word.index(0)] if 0 in word else word

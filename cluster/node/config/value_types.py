@@ -20,7 +20,7 @@ import attrs
 
 from cluster.base.compat.table import CompatModes
 from cluster.base.errors import ConfigError
-from cluster.base.resp.parser import parse_length
+from cluster.base.native.kernel import parse_int64
 from cluster.base.resp.quoting import c_string, quote
 from cluster.base.settings import Settings, decode_text, encode_text
 
@@ -186,13 +186,13 @@ class Number(ValueType):
         value: int | None
         match self.notation:
             case Notation.INTEGER:
-                value, expected = parse_length(text), "argument couldn't be parsed into an integer"
+                value, expected = parse_int64(text), "argument couldn't be parsed into an integer"
             case Notation.MEMORY:
                 value, expected = memory_bytes(text), "argument must be a memory value"
             case Notation.MEMORY_OR_PERCENT:
                 value, expected = memory_bytes(text), "argument must be a memory or percent value"
                 if value is None and text.endswith(b"%") and not text.startswith(b"-"):
-                    percent = parse_length(text[:-1])
+                    percent = parse_int64(text[:-1])
                     value = -percent if percent is not None else None
             case Notation.OCTAL:
                 value, expected = lenient_integer(text, 8), "argument couldn't be parsed as an octal number"

@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterator
 import attrs
 import pytest
 
-from cluster.base.resp.parser import MAX_LINE_BYTES, FastParser, ParserLimits, RequestParser, parse_length, split_inline
+from cluster.base.native.kernel import parse_int64
+from cluster.base.resp.parser import MAX_LINE_BYTES, FastParser, ParserLimits, RequestParser, split_inline
 from tests.support.costs import allocated_bytes, counted_calls
 from tests.support.examples import scaled
 
@@ -563,4 +564,4 @@ def test_words_of_a_line(line: bytes, expected: list[bytes] | None) -> None:
     ],
 )
 def test_length_has_one_spelling(text: bytes, expected: int | None) -> None:
-    assert parse_length(text) == expected
+    assert parse_int64(text) == expected
