@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.base.errors import CommandError
+from cluster.base.errors import CommandError, quoted
 from cluster.base.resp.encode import OK, ONE, ZERO, array, bulk, integer, simple
 from cluster.store.keyspace import hyperloglog
 from cluster.store.keyspace.database import Database
@@ -14,7 +14,6 @@ from cluster.store.sessions.registry import Flag, command
 from cluster.store.sessions.session import Session
 
 _NOT_ONE: Final = b"WRONGTYPE Key is not a valid HyperLogLog string value."
-_CORRUPTED: Final = b"INVALIDOBJ Corrupted HLL object detected"
 _SELF_TEST_ELEMENTS: Final = 2000
 """Redis tests ten million elements in a few seconds. Here that would block the event loop for minutes."""
 
@@ -50,7 +49,7 @@ def pfadd(client: Session, argv: list[bytes]) -> bytes:
     except CorruptedError:
         if before is not None:
             content[:] = before
-        raise CommandError(_CORRUPTED) from None
+        raise
     if not updates:
         return ZERO
     hyperloglog.mark_stale(content)
@@ -71,10 +70,7 @@ def pfcount(client: Session, argv: list[bytes]) -> bytes:
     content = db.buffer(key, found)
     cardinality = hyperloglog.cached_cardinality(content)
     if cardinality is None:
-        try:
-            cardinality = hyperloglog.count(content)
-        except CorruptedError:
-            raise CommandError(_CORRUPTED) from None
+        cardinality = hyperloglog.count(content)
         hyperloglog.cache_cardinality(content, cardinality)
         # The cached count is part of the string, so it is replicated.
         db.changed(key)
@@ -91,10 +87,7 @@ def _union(client: Session, keys: list[bytes]) -> tuple[bytes, bool]:
         if content is None:
             continue
         has_dense = has_dense or content[4] == hyperloglog.DENSE
-        try:
-            values = hyperloglog.registers(content, values)
-        except CorruptedError:
-            raise CommandError(_CORRUPTED) from None
+        values = hyperloglog.registers(content, values)
     return values, has_dense
 
 
@@ -124,7 +117,7 @@ def pfdebug(client: Session, argv: list[bytes]) -> bytes:
     content = db.buffer(key, found)
     word = argv[1].lower()
     if word not in (b"getreg", b"decode", b"encoding", b"todense"):
-        raise CommandError(b"ERR Unknown PFDEBUG subcommand '%b'" % argv[1].partition(b"\0")[0])
+        raise CommandError(b"ERR Unknown PFDEBUG subcommand '%b'" % quoted(argv[1]))
     if word == b"encoding":
         return simple(b"sparse" if content[4] else b"dense")
     if word == b"decode":
@@ -133,10 +126,7 @@ def pfdebug(client: Session, argv: list[bytes]) -> bytes:
         return bulk(hyperloglog.describe_runs(content))
     was_sparse = content[4] == hyperloglog.SPARSE
     if was_sparse:
-        try:
-            hyperloglog.make_dense(content)
-        except CorruptedError:
-            raise CommandError(_CORRUPTED) from None
+        hyperloglog.make_dense(content)
         db.keyspace.count_changes(1)
     if word == b"todense":
         return ONE if was_sparse else ZERO

@@ -18,6 +18,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
+from cluster.base.errors import CommandError
 from cluster.base.native import registers as loops
 from cluster.base.native.registers import HEADER_BYTES, PACK_REGISTERS, REGISTER_COUNT, long_zeros_length, opcode
 
@@ -38,8 +39,11 @@ _count_ranks: Final = loops.COUNT_RANKS
 _count_sparse_ranks: Final = loops.COUNT_SPARSE_RANKS
 
 
-class CorruptedError(Exception):
-    """An error: the runs of a sparse string do not cover exactly all registers."""
+class CorruptedError(CommandError):
+    """The runs of a sparse string do not cover exactly all registers."""
+
+    def __init__(self) -> None:
+        super().__init__(b"INVALIDOBJ Corrupted HLL object detected")
 
 
 def new() -> bytearray:
