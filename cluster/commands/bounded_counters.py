@@ -59,12 +59,8 @@ def _parse_options(argv: list[bytes]) -> dict[bytes, bytes]:
     return options
 
 
-class _Outcome:
-    """The reply of an increment, and the new value. ``text`` is None if the bounds forbid the increment."""
-
-    def __init__(self, reply: bytes, text: bytes | None) -> None:
-        self.reply = reply
-        self.text = text
+_Outcome = tuple[bytes, bytes | None]
+"""The reply of an increment, and the new value, which is None if the bounds forbid the increment."""
 
 
 class _IntegerStep:
@@ -84,10 +80,10 @@ class _IntegerStep:
             raise CommandError(errors.NOT_AN_INTEGER)
         new = min(max(old + self._amount, self._lowest), self._highest)
         if new != old + self._amount and not self._saturates:
-            return _Outcome(array([integer(old), integer(0)]), None)
+            return array([integer(old), integer(0)]), None
         if not INT64_MIN <= new - old <= INT64_MAX:
             raise CommandError(b"ERR applied increment would overflow")
-        return _Outcome(array([integer(new), integer(new - old)]), b"%d" % new)
+        return array([integer(new), integer(new - old)]), b"%d" % new
 
 
 class _FloatStep:
@@ -109,12 +105,12 @@ class _FloatStep:
         total = long_double.rounded(old + self._amount)
         new = min(max(total, self._lowest), self._highest)
         if (new != total or abs(total) == long_double.INFINITY) and not self._saturates:
-            return _Outcome(self._reply(long_double.text_of(old), b"0"), None)
+            return self._reply(long_double.text_of(old), b"0"), None
         applied = long_double.rounded(new - old)
         if long_double.INFINITY in (abs(new), abs(applied)):
             raise CommandError(b"ERR applied increment would be Infinity")
         text = long_double.text_of(new)
-        return _Outcome(self._reply(text, long_double.text_of(applied)), text)
+        return self._reply(text, long_double.text_of(applied)), text
 
     def _reply(self, value: bytes, applied: bytes) -> bytes:
         return array([b",%b\r\n" % text if self._is_resp3 else bulk(text) for text in (value, applied)])
@@ -160,16 +156,15 @@ def increx(client: Session, argv: list[bytes]) -> bytes:
     step = _FloatStep(options, client.encoder.version == 3) if is_float else _IntegerStep(options)
     at_ms = _expiry_ms(client, options)
     value = db.string_to_change(key)
-    outcome = step.apply(value)
-    text = outcome.text
+    reply, text = step.apply(value)
     if text is None:
-        return outcome.reply
+        return reply
     if b"ENX" in options and db.expire_at(key) is not None:
         at_ms = None
     if at_ms is not None and client.is_already_expired(at_ms):
         if value is not None:
             expire_by_command(client, key)
-        return outcome.reply
+        return reply
     db.put(key, int(text) if not is_float else text if b"." in text else PlainText(text), keep_ttl=True)
     db.notify("$", b"incrbyfloat" if is_float else b"incrby", key)
     expiry = [b"KEEPTTL"]
@@ -182,4 +177,4 @@ def increx(client: Session, argv: list[bytes]) -> bytes:
             db.notify("g", b"persist", key)
         expiry = []
     client.propagated_commands = [[b"SET", key, text, *expiry]]
-    return outcome.reply
+    return reply

@@ -34,7 +34,6 @@ from cluster.store.sessions.session import Session
 
 @command("dump")
 def dump(client: Session, argv: list[bytes]) -> bytes:
-    """Handle DUMP key."""
     value = client.db.read(argv[1])
     if value is None:
         return client.encoder.null
@@ -74,47 +73,39 @@ def _take_piece(client: Session, argv: list[bytes], partial: PartialValue | None
 class RestoreOptions:
     """The options of RESTORE. IDLETIME and FREQ set the key's usage, which eviction considers."""
 
-    def __init__(
-        self, replace: bool, absolute_ttl: bool, idle_seconds: int | None = None, frequency: int | None = None
-    ) -> None:
-        self.replace = replace
-        self.absolute_ttl = absolute_ttl
-        self.idle_seconds = idle_seconds
-        self.frequency = frequency
+    def __init__(self, words: list[bytes]) -> None:
+        """Parse the words after the payload. Raises CommandError."""
+        self.replace = False
+        self.absolute_ttl = False
+        self.idle_seconds: int | None = None
+        self.frequency: int | None = None
+        rest = iter(words)
+        for word in rest:
+            match word.lower():
+                case b"replace":
+                    self.replace = True
+                case b"absttl":
+                    self.absolute_ttl = True
+                case b"idletime" if self.frequency is None and (text := next(rest, None)) is not None:
+                    self.idle_seconds = parse_integer(text)
+                    if self.idle_seconds < 0:
+                        raise CommandError(b"ERR Invalid IDLETIME value, must be >= 0")
+                case b"freq" if self.idle_seconds is None and (text := next(rest, None)) is not None:
+                    self.frequency = parse_integer(text)
+                    if not 0 <= self.frequency <= 255:
+                        raise CommandError(b"ERR Invalid FREQ value, must be >= 0 and <= 255")
+                case _:
+                    raise CommandError(errors.SYNTAX)
 
 
-_NO_OPTIONS: Final = RestoreOptions(replace=False, absolute_ttl=False)
-
-
-def _restore_options(words: list[bytes]) -> RestoreOptions:
-    replace = absolute_ttl = False
-    idle_seconds: int | None = None
-    frequency: int | None = None
-    rest = iter(words)
-    for word in rest:
-        match word.lower():
-            case b"replace":
-                replace = True
-            case b"absttl":
-                absolute_ttl = True
-            case b"idletime" if frequency is None and (text := next(rest, None)) is not None:
-                idle_seconds = parse_integer(text)
-                if idle_seconds < 0:
-                    raise CommandError(b"ERR Invalid IDLETIME value, must be >= 0")
-            case b"freq" if idle_seconds is None and (text := next(rest, None)) is not None:
-                frequency = parse_integer(text)
-                if not 0 <= frequency <= 255:
-                    raise CommandError(b"ERR Invalid FREQ value, must be >= 0 and <= 255")
-            case _:
-                raise CommandError(errors.SYNTAX)
-    return RestoreOptions(replace, absolute_ttl, idle_seconds, frequency)
+_NO_OPTIONS: Final = RestoreOptions([])
 
 
 def _restore(client: Session, argv: list[bytes], assembled: object = None) -> bytes | None:
     """Store the value of the payload, or else ``assembled``, which has arrived in pieces."""
     key, db = argv[1], client.db
     keyspace = db.keyspace
-    options = _restore_options(argv[4:]) if len(argv) > 4 else _NO_OPTIONS
+    options = RestoreOptions(argv[4:]) if len(argv) > 4 else _NO_OPTIONS
     doubts = client.server.keys_in_doubt
     if (not options.replace and db.exists(key)) or (doubts.by_slot and doubts.rejects_copy(db, key, argv[0])):
         raise CommandError(errors.BUSYKEY)

@@ -42,19 +42,14 @@ _ATTEMPTS_FACTOR: Final = 10
 # XGROUP ---------------------------------------------------------------------------------------------------------
 
 
-class _GroupOptions:
-    def __init__(self) -> None:
-        self.makes_stream = False
-        self.entries_read: int = ENTRIES_READ_UNKNOWN
-
-
-def _parse_group_options(client: Session, argv: list[bytes], *, is_create: bool) -> _GroupOptions:
-    options = _GroupOptions()
+def _parse_group_options(client: Session, argv: list[bytes], *, is_create: bool) -> tuple[bool, int]:
+    """Return whether MKSTREAM is given, and the value of ENTRIESREAD. Raises CommandError."""
+    makes_stream, entries_read = False, ENTRIES_READ_UNKNOWN
     rest = iter(argv[5:])
     for word in rest:
         option = word.upper()
         if is_create and option == b"MKSTREAM":
-            options.makes_stream = True
+            makes_stream = True
             continue
         argument = next(rest, None)
         if option != b"ENTRIESREAD" or argument is None:
@@ -63,8 +58,8 @@ def _parse_group_options(client: Session, argv: list[bytes], *, is_create: bool)
         # Redis lets the counter overflow, and propagates the negative result.
         if count < ENTRIES_READ_UNKNOWN and not client.is_master_link:
             raise CommandError(b"ERR value for ENTRIESREAD must be positive or -1")
-        options.entries_read = valid_entries_read(count)
-    return options
+        entries_read = valid_entries_read(count)
+    return makes_stream, entries_read
 
 
 def _stream_of(client: Session, key: bytes) -> StreamValue:
@@ -96,9 +91,9 @@ def no_such_group(key: bytes, name: bytes) -> CommandError:
 @command("xgroup|create")
 def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
     """Handle XGROUP CREATE key group id|$ [MKSTREAM] [ENTRIESREAD entries-read]."""
-    options = _parse_group_options(client, argv, is_create=True)
+    makes_stream, entries_read = _parse_group_options(client, argv, is_create=True)
     db, key, name = client.db, argv[2], argv[3]
-    stream = db.stream_to_change(key) if options.makes_stream else _stream_of(client, key)
+    stream = db.stream_to_change(key) if makes_stream else _stream_of(client, key)
     if len(argv) > 8:
         raise errors.subcommand_syntax_error(argv[0], argv[1])
     if argv[4] == b"$":
@@ -112,7 +107,7 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(b"BUSYGROUP Consumer Group name already exists")
     else:
         db.count_changes()
-    group = stream.add_group(name, Group(last_id, options.entries_read))
+    group = stream.add_group(name, Group(last_id, entries_read))
     notify_of_group(db, b"xgroup-create", key, name, group)
     return OK
 
@@ -120,12 +115,12 @@ def xgroup_create(client: Session, argv: list[bytes]) -> bytes:
 @command("xgroup|setid")
 def xgroup_setid(client: Session, argv: list[bytes]) -> bytes:
     """Handle XGROUP SETID key group id|$ [ENTRIESREAD entries-read]."""
-    options = _parse_group_options(client, argv, is_create=False)
+    _, entries_read = _parse_group_options(client, argv, is_create=False)
     group = _group_of(client, argv)
     if len(argv) not in (5, 7):
         raise errors.subcommand_syntax_error(argv[0], argv[1])
     group.last_id = _stream_of(client, argv[2]).last_id if argv[4] == b"$" else parse_any_id(argv[4])
-    group.entries_read = options.entries_read
+    group.entries_read = entries_read
     client.db.count_changes()
     client.db.notify("t", b"xgroup-setid", argv[2])
     return OK

@@ -401,7 +401,7 @@ def _wait(client: Session, request: ReadRequest) -> bytes | None:
         return client.encoder.null_array
     db = client.db
     request.effects = []  # The command that blocks keeps its own.
-    reader = _BlockedReader(db, request, dict(zip(reversed(request.keys), reversed(request.after), strict=True)))
+    after = dict(zip(reversed(request.keys), reversed(request.after), strict=True))
     claims = request.least_idle_ms != _NO_CLAIM
     retries = claims or client.server.settings.compat_mode.retries_blocked_read
 
@@ -410,7 +410,7 @@ def _wait(client: Session, request: ReadRequest) -> bytes | None:
             return None
         if retries:
             return _read_again(client, request)
-        return reader.serve(client, key, stream)
+        return _read_one_stream(client, db, request, key, stream, after[key])
 
     def if_gone(key: bytes, exists: bool) -> bytes:
         if not retries:
@@ -467,31 +467,23 @@ def _propagate_at_once(db: Database, request: ReadRequest) -> None:
         db.keyspace.propagate(db.index, effect)
 
 
-class _BlockedReader:
-    """The position of a blocked client in each of its streams."""
-
-    def __init__(self, db: Database, request: ReadRequest, after: dict[bytes, StreamId]) -> None:
-        self._db = db
-        self._request = request
-        self._after = after
-
-    def serve(self, client: Session, key: bytes, stream: StreamValue) -> bytes | None:
-        """Return the reply with new entries, or None if there are none. Raises CommandError if the group is gone."""
-        request, db = self._request, self._db
-        group: Group | None = None
-        after = self._after[key]
-        if request.has_group:
-            group = stream.groups.get(request.group)
-            if group is None:
-                raise CommandError(b"NOGROUP the consumer group this client was blocked on no longer exists")
-            after = group.last_id
-        if stream.last_id <= after:
-            return None
-        most = request.count or _BLOCKED_COUNT
+def _read_one_stream(
+    client: Session, db: Database, request: ReadRequest, key: bytes, stream: StreamValue, after: StreamId
+) -> bytes | None:
+    """Return a blocked client's reply, or None if there is no new entry. Raises CommandError if the group is gone."""
+    group: Group | None = None
+    if request.has_group:
+        group = stream.groups.get(request.group)
         if group is None:
-            entries = encode_range(stream, after + 1, MAX_ID, most)
-        else:
-            consumer = _consumer(db, key, request, group, delivers=_has_new_entries(stream, group))
-            entries = _deliver(client, key, request, stream, group, consumer, most, Elements()).reply()
-            _propagate_at_once(db, request)
-        return _reply(client, [bulk(key), entries])
+            raise CommandError(b"NOGROUP the consumer group this client was blocked on no longer exists")
+        after = group.last_id
+    if stream.last_id <= after:
+        return None
+    most = request.count or _BLOCKED_COUNT
+    if group is None:
+        entries = encode_range(stream, after + 1, MAX_ID, most)
+    else:
+        consumer = _consumer(db, key, request, group, delivers=_has_new_entries(stream, group))
+        entries = _deliver(client, key, request, stream, group, consumer, most, Elements()).reply()
+        _propagate_at_once(db, request)
+    return _reply(client, [bulk(key), entries])

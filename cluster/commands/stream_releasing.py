@@ -33,27 +33,20 @@ _ARGUMENTS: Final[list[dict[str, Any]]] = [
 ]
 
 
-class _Request:
-    """The arguments of XNACK after the mode."""
-
-    def __init__(self) -> None:
-        self.ids: list[StreamId] = []
-        self.forces = False
-        self.delivery_count: int | None = None
-
-
-def _parse(words: list[bytes]) -> _Request:
-    request = _Request()
+def _parse(words: list[bytes]) -> tuple[list[StreamId], int | None, bool]:
+    """Parse the arguments after the mode: the ids, RETRYCOUNT, and whether FORCE is given. Raises CommandError."""
+    retry_count: int | None = None
+    forces = False
     texts: list[bytes] = []
     place = 0
     while place < len(words):
         word = words[place].upper()
         place += 1
         if word == b"FORCE":
-            request.forces = True
+            forces = True
         elif word == b"RETRYCOUNT" and place < len(words):
-            request.delivery_count = parse_integer(words[place])
-            if request.delivery_count < 0:
+            retry_count = parse_integer(words[place])
+            if retry_count < 0:
                 raise CommandError(b"ERR Invalid RETRYCOUNT value, must be >= 0")
             place += 1
         elif word == b"IDS" and place < len(words):
@@ -66,8 +59,7 @@ def _parse(words: list[bytes]) -> _Request:
             raise CommandError(b"ERR Unrecognized XNACK option '%b'" % errors.quoted(words[place - 1]))
     if not texts:
         raise CommandError(b"ERR syntax error, expected IDS keyword")
-    request.ids = [parse_id(text) for text in texts]
-    return request
+    return [parse_id(text) for text in texts], retry_count, forces
 
 
 @command(
@@ -81,15 +73,15 @@ def xnack(client: Session, argv: list[bytes]) -> bytes:
     change = _COUNT_CHANGES.get(argv[3].upper())
     if change is None:
         raise CommandError(b"ERR mode must be SILENT, FAIL, or FATAL")
-    request = _parse(argv[4:])
+    ids, retry_count, forces = _parse(argv[4:])
     effects: list[list[bytes]] = []
-    for entry_id in request.ids:
+    for entry_id in ids:
         pending = group.pending.get(entry_id)
         if stream.find(entry_id) is None:
             if group.forget(entry_id):
                 effects.append([b"XACK", key, group_name, id_text(entry_id)])
-        elif pending is not None or request.forces:
-            count = request.delivery_count
+        elif pending is not None or forces:
+            count = retry_count
             if count is None:
                 count = min(max((0 if pending is None else pending.delivery_count) + change, 0), INT64_MAX)
             effects.append(claim_effect(key, group_name, group, id_text(entry_id), group.release(entry_id, count)))

@@ -34,13 +34,9 @@ class InvalidReply(HashslotError):
         super().__init__(reason)
 
 
-class _Mark:
-    """The type of the sentinel values that are not replies."""
-
-
-INCOMPLETE: Final = _Mark()
+INCOMPLETE: Final = object()
 """The value that ``gets`` returns until a reply is complete."""
-_HEADER_READ: Final = _Mark()
+_HEADER_READ: Final = object()
 _INT64_MAX: Final = (1 << 63) - 1
 _is_number: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}").fullmatch
 _match_string_header: Final = re.compile(rb"\$(0|[1-9][0-9]{0,8})\r\n").match

@@ -11,8 +11,6 @@ from collections.abc import Iterable
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
-import attrs
-
 from cluster.base import clock
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import EMPTY_ARRAY, Encoder, array, bulk, integer
@@ -184,12 +182,6 @@ _ADVICE = {
 }
 
 
-@attrs.define
-class _Report:
-    lines: list[str] = attrs.field(factory=list)
-    advice: set[str] = attrs.field(factory=set)
-
-
 @command("latency|doctor")
 def latency_doctor(client: Session, argv: list[bytes]) -> bytes:
     server = client.server
@@ -197,14 +189,13 @@ def latency_doctor(client: Session, argv: list[bytes]) -> bytes:
     threshold_ms = server.settings.latency_monitor_threshold
     if not events:
         return client.encoder.verbatim((_NO_SPIKES if threshold_ms else _DISABLED).encode())
-    report = _Report()
+    text = _SPIKES
+    chosen: set[str] = set()
     for number, (event, spikes) in enumerate(events.items(), start=1):
-        _describe(report, server, number, event.decode("latin-1"), spikes)
-    text = _SPIKES + "".join(f"{line}\n" for line in report.lines)
-    if report.advice:
-        chosen = [advice for name, advice in _ADVICE.items() if name in report.advice]
+        text += f"{number}. {_describe(server, event.decode('latin-1'), spikes, chosen)}\n"
+    if chosen:
         text += "\nI have a few advices for you:\n\n" + "".join(
-            advice.format(threshold_us=threshold_ms * 1000) + "\n" for advice in chosen
+            advice.format(threshold_us=threshold_ms * 1000) + "\n" for name, advice in _ADVICE.items() if name in chosen
         )
     else:
         text += (
@@ -214,19 +205,18 @@ def latency_doctor(client: Session, argv: list[bytes]) -> bytes:
     return client.encoder.verbatim(text.encode())
 
 
-def _describe(report: _Report, server: Server, number: int, event: str, spikes: Any) -> None:
-    """Add the figures of an event to the report, and advice that may help."""
+def _describe(server: Server, event: str, spikes: Any, advice: set[str]) -> str:
+    """Return the figures of an event, and add the names of the advice that may help to ``advice``."""
     values = [ms for _second, ms in spikes.samples]
     count = len(values)
     average = sum(values) // count
     deviation = sum(abs(value - average) for value in values) // count
     period = max(clock.system_unix_ms() // 1000 - spikes.samples[0][0], 1)
     line = (
-        f"{number}. {event}: {count} latency spikes (average {average}ms, mean deviation {deviation}ms, period "
+        f"{event}: {count} latency spikes (average {average}ms, mean deviation {deviation}ms, period "
         f"{period / count:.2f} sec). Worst all time event {spikes.worst_ms}ms."
     )
     settings = server.settings
-    advice = report.advice
     if event == "fork":
         rate = server.memory_overview().used * 1_000_000 / max(server.saving.saver.last_fork_us, 1) / (1 << 30)
         quality = next(
@@ -247,4 +237,4 @@ def _describe(report: _Report, server: Server, number: int, event: str, spikes: 
         advice.add("large-objects")
         if settings.hz < 100:
             advice.add("hz")
-    report.lines.append(line)
+    return line

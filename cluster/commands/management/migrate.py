@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import attrs
 
@@ -304,15 +304,14 @@ def _refused_by_target(refusal: bytes) -> bytes:
 # In a transaction or script: synchronous ------------------------------------------------------------------------------
 
 
-class _Outcome:
+class _Outcome(NamedTuple):
     """The result of one synchronous exchange."""
 
-    def __init__(self, failure: bytes | None, may_retry: bool = False) -> None:
-        self.failure = failure
-        """The error for the client."""
-        self.may_retry = may_retry
-        """True if the target surely processed nothing and there was no timeout. A cached connection may have been
-        closed in the meantime, so a new one may work."""
+    failure: bytes | None
+    """The error for the client."""
+    may_retry: bool = False
+    """True if the target surely processed nothing and there was no timeout. A cached connection may have been closed
+    in the meantime, so a new one may work."""
 
 
 def _migrate_at_once(client: Session, migration: Migration, moving: _Slice) -> bytes:
