@@ -11,7 +11,7 @@ from cluster.base.resp.encode import EMPTY_ARRAY, MINUS_ONE, OK, ZERO, array, bu
 from cluster.base.resp.long_replies import BATCH, bulk_reply, merged
 from cluster.store.keyspace.access.lists import List
 from cluster.store.keyspace.lists import ListValue, Node
-from cluster.store.keyspace.strings import INT64_MAX
+from cluster.store.keyspace.strings import INT64_MAX, INT64_MIN
 from cluster.store.sessions.arguments import parse_bounded, parse_integer, parse_pop
 from cluster.store.sessions.blocking import Pop, pop_first
 from cluster.store.sessions.registry import command
@@ -21,7 +21,6 @@ _BAD_RANK: Final = (
     b"ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start "
     b"from the end of the list"
 )
-_LOWEST: Final = -(2**63)
 
 
 def _range(size: int, start: int, end: int) -> tuple[int, int]:
@@ -162,7 +161,7 @@ def lmpop(client: Session, argv: list[bytes]) -> bytes:
 
 def _refuse_lowest(number: int) -> None:
     """Reject INT64_MIN as a count or rank, because it cannot be negated."""
-    if number == _LOWEST:
+    if number == INT64_MIN:
         raise CommandError(b"ERR value is out of range, value must between %d and %d" % (-INT64_MAX, INT64_MAX))
 
 

@@ -48,8 +48,6 @@ from cluster.store.sessions.session import Session
 
 if TYPE_CHECKING:
     from cluster.gossip.effects import LocalEffect
-    from cluster.gossip.nodes import Node
-    from cluster.gossip.state import ClusterState
 
 
 # --- session state ---------------------------------------------------------------------------------------------------
@@ -131,7 +129,9 @@ def cluster_myshardid(client: Session, argv: list[bytes]) -> bytes:
 def cluster_replicas(client: Session, argv: list[bytes]) -> bytes:
     """Handle CLUSTER REPLICAS <node-id>: reply with a line of CLUSTER NODES for each replica."""
     state = cluster_state(client)
-    node = _node(state, argv[2])
+    node = state.find(_node_id(argv[2]))
+    if node is None:
+        raise CommandError(b"ERR Unknown node " + argv[2])
     if node.is_replica:
         raise CommandError(b"ERR The specified node is not a master")
     lines = [
@@ -180,7 +180,7 @@ def cluster_getkeysinslot(client: Session, argv: list[bytes]) -> bytes:
     Unlike in Redis, there may be several slots, as in ``0-99,120``. ``count`` then limits the keys of all together.
     """
     state = cluster_state(client)
-    if _names_several(argv[2]):
+    if b"," in argv[2] or b"-" in argv[2][1:]:  # -1 is a single, invalid slot.
         limit = parse_integer(argv[3])
         if limit < 0:
             raise CommandError(b"ERR Invalid slot or number of keys")
@@ -221,22 +221,22 @@ def _set_slots(client: Session, slots: list[int], operation: Callable[[], list[L
     return reply
 
 
-@command("cluster|addslots")
-def cluster_addslots(client: Session, argv: list[bytes]) -> bytes:
-    operations = cluster_operations(client)
+def _set_listed_slots(
+    client: Session, argv: list[bytes], change: Callable[[Iterator[tuple[int, int]], int], list[LocalEffect]]
+) -> bytes:
     slots = [parse_slot(text) for text in argv[2:]]
     refuse_during_migration(client, zip(slots, slots, strict=True))
-    return _set_slots(client, slots, lambda: operations.add_slots(zip(slots, slots, strict=True), clock.monotonic_ms()))
+    return _set_slots(client, slots, lambda: change(zip(slots, slots, strict=True), clock.monotonic_ms()))
+
+
+@command("cluster|addslots")
+def cluster_addslots(client: Session, argv: list[bytes]) -> bytes:
+    return _set_listed_slots(client, argv, cluster_operations(client).add_slots)
 
 
 @command("cluster|delslots")
 def cluster_delslots(client: Session, argv: list[bytes]) -> bytes:
-    operations = cluster_operations(client)
-    slots = [parse_slot(text) for text in argv[2:]]
-    refuse_during_migration(client, zip(slots, slots, strict=True))
-    return _set_slots(
-        client, slots, lambda: operations.delete_slots(zip(slots, slots, strict=True), clock.monotonic_ms())
-    )
+    return _set_listed_slots(client, argv, cluster_operations(client).delete_slots)
 
 
 @command("cluster|addslotsrange")
@@ -456,20 +456,8 @@ def cluster_saveconfig(client: Session, argv: list[bytes]) -> bytes:
 # --- shared helpers --------------------------------------------------------------------------------------------------
 
 
-def _names_several(text: bytes) -> bool:
-    """Return whether a text has the form of several slots. ``-1`` is a single, invalid one."""
-    return b"," in text or b"-" in text[1:]
-
-
 def _node_id(text: bytes) -> str:
     return text.decode("latin-1")
-
-
-def _node(state: ClusterState, node_id: bytes) -> Node:
-    node = state.find(_node_id(node_id))
-    if node is None:
-        raise CommandError(b"ERR Unknown node " + node_id)
-    return node
 
 
 @subcommand(b"close-cluster-link-on-packet-drop", 1)

@@ -25,10 +25,9 @@ from cluster.commands.management.cluster_shared import (
 )
 from cluster.failover.operations import ClusterOperations
 from cluster.gossip.nodes_conf.checkpoint import Scope, scope_of_slots
-from cluster.store.keyspace.strings import INT64_MAX
 from cluster.store.replication.replica import Replica, ReplicaState
 from cluster.store.replication.waits import AckWaiter
-from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.blocking import parse_timeout_ms
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.session import BlockedState, Session
 
@@ -85,7 +84,7 @@ def cluster_setslot(client: Session, argv: list[bytes]) -> bytes | None:
             raise CommandError(b"ERR Target node is myself")
         return effects
 
-    timeout_ms = _timeout_ms(argv[end:])
+    timeout_ms = _timeout_ms(client, argv[end:])
     if isinstance(argv, _Replicated) or state.rules.commits_slots:
         return carry_out(client, operation, scope)
     feed = client.server.replication.feed  # Not the append-only file: nodes.conf has the result.
@@ -129,18 +128,14 @@ def _scope_of_assignment(state: ClusterState, slots: list[int], target: Node | N
     return None if is_last else scope_of_slots(state, slots, target)
 
 
-def _timeout_ms(options: list[bytes]) -> int:
+def _timeout_ms(client: Session, options: list[bytes]) -> int:
     """Return the value of TIMEOUT. Other words are ignored, as in Valkey."""
     timeout_ms = _TIMEOUT_MS
     for index, word in enumerate(options, start=1):
         if word.lower() == b"timeout":
             if index == len(options):
                 raise CommandError(b"ERR Missing timeout value")
-            timeout_ms = parse_integer(options[index], b"ERR timeout is not an integer or out of range")
-            if timeout_ms < 0:
-                raise CommandError(b"ERR timeout is negative")
-            if timeout_ms > INT64_MAX - clock.unix_ms():
-                raise CommandError(b"ERR timeout is out of range")
+            timeout_ms = parse_timeout_ms(client, options[index])
     return timeout_ms
 
 

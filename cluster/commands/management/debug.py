@@ -11,7 +11,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterable
 from itertools import chain
-from typing import TYPE_CHECKING
+from typing import NoReturn
 
 from cluster.base import clock, errors
 from cluster.base.compat.table import IN_ALL, IN_NEWER, CompatModes
@@ -31,9 +31,6 @@ from cluster.store.persistence.dump_payload import dump
 from cluster.store.sessions.arguments import parse_bounded, parse_integer, read_double
 from cluster.store.sessions.registry import Flag, command
 from cluster.store.sessions.session import REPLY_BUFFER_KEPT_MS, Session
-
-if TYPE_CHECKING:
-    from cluster.gossip.nodes import Node
 
 Subcommand = Callable[[Session, list[bytes]], bytes | None]
 
@@ -84,37 +81,33 @@ def _sleep(client: Session, arguments: list[bytes]) -> bytes:
 
 
 @subcommand(b"segfault", 0, _ANY)
-def _segfault(client: Session, arguments: list[bytes]) -> bytes | None:
+def _segfault(client: Session, arguments: list[bytes]) -> NoReturn:
     _crash(client, signal.SIGSEGV)
-    return None
 
 
 @subcommand(b"panic", 0, _ANY)
-def _panic(client: Session, arguments: list[bytes]) -> bytes | None:
+def _panic(client: Session, arguments: list[bytes]) -> NoReturn:
     client.server.log.warning("------------------------------------------------")
     client.server.log.warning("!!! Software Failure. Press left mouse button to continue")
     client.server.log.warning("Guru Meditation: called by Unix user 'DEBUG PANIC'")
     client.server.log.warning("------------------------------------------------")
     _crash(client, signal.SIGABRT)
-    return None
 
 
 @subcommand(b"assert", 0, _ANY)
-def _assert(client: Session, arguments: list[bytes]) -> bytes | None:
+def _assert(client: Session, arguments: list[bytes]) -> NoReturn:
     client.server.log.warning("=== ASSERTION FAILED ===")
     client.server.log.warning("==> debug.py: '1 == 2' is not true")
     _crash(client, signal.SIGABRT)
-    return None
 
 
 @subcommand(b"oom", 0, _ANY)
-def _oom(client: Session, arguments: list[bytes]) -> bytes | None:
+def _oom(client: Session, arguments: list[bytes]) -> NoReturn:
     client.server.log.warning("Out Of Memory allocating a test value!")
     _crash(client, signal.SIGABRT)
-    return None
 
 
-def _crash(client: Session, number: signal.Signals) -> None:
+def _crash(client: Session, number: signal.Signals) -> NoReturn:
     """Write a crash report to the log and end the process by a signal."""
     log = client.server.log
     log.warning("=== REDIS BUG REPORT START: Cut & paste starting from here ===")
@@ -424,7 +417,7 @@ def _clusterlink(client: Session, arguments: list[bytes]) -> bytes:
     if server.engine is None or server.cluster is None:
         raise CommandError(b"ERR Debug option only available for cluster mode enabled setup!")
     direction = arguments[1].lower()
-    node: Node | None = server.cluster.nodes.get(arguments[2].decode("latin-1"))
+    node = server.cluster.nodes.get(arguments[2].decode("latin-1"))
     if node is None:
         raise CommandError(b"ERR Unknown node %b" % arguments[2])
     if arguments[0].lower() != b"kill" or direction not in (b"to", b"from", b"all"):
