@@ -60,26 +60,17 @@ def _radix_nodes(ids: list[int]) -> int:
         return 1
     count = len(ids)  # One node for each key.
     open_forks = [-1]  # Positions of the forks above the current key; -1 is the root.
-    for one, other in pairwise(ids):
-        fork = _ID_BYTES - ((one ^ other).bit_length() + 7) // 8
+    forks = [_ID_BYTES - ((one ^ other).bit_length() + 7) // 8 for one, other in pairwise(ids)]
+    for fork in (*forks, -1):  # After the last key, all forks close up to the root.
         below = _ID_BYTES
         while open_forks[-1] > fork:
-            count += _branch_nodes(open_forks[-1], below)
+            count += below - open_forks[-1] > 1
             below = open_forks.pop()
-        count += _branch_nodes(fork, below)
+        count += below - fork > 1
         if open_forks[-1] != fork:
             count += 1
             open_forks.append(fork)
-    below = _ID_BYTES
-    while len(open_forks) > 1:
-        count += _branch_nodes(open_forks[-1], below)
-        below = open_forks.pop()
-    return count + _branch_nodes(-1, below)
-
-
-def _branch_nodes(fork: int, below: int) -> int:
-    """Return 1 if a branch has bytes between a fork and the next fork or end below it, else 0."""
-    return 1 if below - fork > 1 else 0
+    return count
 
 
 class StreamNode:
