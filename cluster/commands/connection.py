@@ -1,4 +1,4 @@
-"""Commands for the connection itself: PING, HELLO, AUTH, SELECT, ASKING, RESET, CLIENT … (networking.c, acl.c, db.c).
+"""Commands for the connection itself: HELLO, AUTH, SELECT, ASKING, RESET, CLIENT … (networking.c, acl.c, db.c).
 
 CLIENT SETINFO and CLIENT NO-TOUCH come from Redis 7.2. Current client libraries send CLIENT SETINFO on every
 connection.
@@ -274,10 +274,9 @@ def client_unblock(client: Session, argv: list[bytes]) -> bytes:
     if target is None or blocked is None or blocked.kind not in CLIENT_UNBLOCK_KINDS:
         return ZERO
     blocked.on_cancel()
-    row = server.commands.resolve(target.request) if target.request else None
-    if row is not None and reason == b"error":
-        row.failed_calls += 1
     if reason == b"error":
+        if target.request and (row := server.commands.resolve(target.request)) is not None:
+            row.failed_calls += 1
         server.statistics.count_error(_UNBLOCKED)
         server.sessions.unblock(target, error(_UNBLOCKED))
     else:

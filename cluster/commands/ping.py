@@ -1,4 +1,4 @@
-"""PING and ECHO (networking.c). They are apart from the other connection commands so that they can be compiled."""
+"""PING and ECHO (networking.c)."""
 
 from __future__ import annotations
 
