@@ -55,11 +55,6 @@ static int add(Commands *commands, const void *text, size_t size)
     return append_bulk(out, text, size);
 }
 
-static int add_text(Commands *commands, PyObject *text)
-{
-    return add(commands, PyBytes_AS_STRING(text), (size_t)PyBytes_GET_SIZE(text));
-}
-
 static int add_integer(Commands *commands, int64_t number)
 {
     uint8_t text[INT64_TEXT_MAX_BYTES];
@@ -77,42 +72,6 @@ static int add_score(Commands *commands, double score)
     return done;
 }
 
-static int add_integers(Commands *commands, const uint8_t *items, size_t width, size_t count)
-{
-    for (; count; count--, items += width)
-        if (!add_integer(commands, read_little_endian(items, width)))
-            return 0;
-    return 1;
-}
-
-/* Begin commands with `items` items of `words_each` words. */
-static void begin_commands(Commands *commands, const char *name, size_t items, size_t words_each)
-{
-    commands->name = name;
-    commands->words = items * words_each;
-    commands->per_command = ITEMS_PER_COMMAND * words_each;
-}
-
-/* Add `count` strings from a packed value. */
-static int add_strings(Commands *commands, Input *in, uint64_t count)
-{
-    for (; count; count--) {
-        uint64_t length;
-        if (in->at < in->end && *in->at < 0xC0) { /* The usual case: the text itself. */
-            if (!read_length(in, &length) || length > (uint64_t)(in->end - in->at) || !add(commands, in->at, length))
-                return 0;
-            in->at += length;
-            continue;
-        }
-        PyObject *text = read_string(in);
-        int done = text && add_text(commands, text);
-        Py_XDECREF(text);
-        if (!done)
-            return 0;
-    }
-    return 1;
-}
-
 /* Add a score from a listpack. If it is a text, its spelling may differ from that of %.17g. What only C's strtod
  * understands, such as 0x10, is left to Python. */
 static int add_score_entry(Commands *commands, const Entry *entry)
@@ -121,54 +80,24 @@ static int add_score_entry(Commands *commands, const Entry *entry)
     return read_usual_score(entry, &score) && add_score(commands, score);
 }
 
-/* Add the entries of a listpack. Those of a sorted set are members, each followed by its score. */
-static int add_listpack(Commands *commands, const uint8_t *data, size_t size, int code)
+/* Add the entries of a packed value. A sorted set has each score after its member, but ZADD takes the score first. */
+static int add_packed(Commands *commands, PyObject *value)
 {
-    size_t position = LISTPACK_HEADER_BYTES, last = size - 1;
-    if (size <= LISTPACK_HEADER_BYTES)
+    Pack pack;
+    Entry entry, score;
+    if (!open_pack((uint8_t *)PyBytes_AS_STRING(value), (size_t)PyBytes_GET_SIZE(value), &pack))
         return 0;
-    size_t entries = data[4] | (size_t)data[5] << 8;
-    if (code == LIST_QUICKLIST_2)
-        begin_commands(commands, "RPUSH", entries, 1);
-    else
-        begin_commands(commands, code == HASH_LISTPACK ? "HMSET" : "ZADD", entries / 2, 2);
-    while (position < last) {
-        Entry entry, score;
-        if (!next_entry(data, last, &position, &entry))
-            return 0;
-        if (code == ZSET_LISTPACK &&
-            (position >= last || !next_entry(data, last, &position, &score) || !add_score_entry(commands, &score)))
+    int kind = kind_of(&pack);
+    commands->name = kind == LIST ? "RPUSH" : kind == SET ? "SADD" : kind == HASH ? "HMSET" : "ZADD";
+    commands->words = pack.count;
+    commands->per_command = kind == LIST || kind == SET ? ITEMS_PER_COMMAND : 2 * ITEMS_PER_COMMAND;
+    for (size_t position = pack.first; next_packed(&pack, &position, &entry);) {
+        if (kind == ZSET_2 && !(next_packed(&pack, &position, &score) && add_score_entry(commands, &score)))
             return 0;
         if (!(entry.text ? add(commands, entry.text, entry.length) : add_integer(commands, entry.number)))
             return 0;
     }
     return 1;
-}
-
-/* Add the elements of a packed value; see store/keyspace/packed.py. */
-static int add_packed(Commands *commands, PyObject *value)
-{
-    const uint8_t *bytes = (uint8_t *)PyBytes_AS_STRING(value);
-    Input in = {bytes + 1, bytes + PyBytes_GET_SIZE(value)};
-    int code = bytes[0] & CODE_MASK;
-    uint64_t count;
-    if (code == SET || code == HASH) {
-        if (!read_length(&in, &count))
-            return 0;
-        begin_commands(commands, code == SET ? "SADD" : "HMSET", count, code == SET ? 1 : 2);
-        return add_strings(commands, &in, commands->words);
-    }
-    if (code != SET_INTSET && code != HASH_LISTPACK && code != ZSET_LISTPACK && code != LIST_QUICKLIST_2)
-        return 0;
-    if (code == LIST_QUICKLIST_2)
-        in.at += 2; /* one node, which is a listpack */
-    if (!read_length(&in, &count) || count != (uint64_t)(in.end - in.at))
-        return 0;
-    size_t size = (size_t)(in.end - in.at), width = size > 8 ? in.at[0] : 0;
-    if (code != SET_INTSET)
-        return add_listpack(commands, in.at, size, code);
-    begin_commands(commands, "SADD", width ? (size - 8) / width : 0, 1);
-    return add_integers(commands, in.at + 8, width, commands->words);
 }
 
 /* Parameters shared by all keys. */

@@ -83,14 +83,8 @@ int append_integer_entry(Output *out, int64_t number)
 
 int append_score(Output *out, double score)
 {
-    if (fabs(score) <= SCORE_INTEGER_LIMIT && score == floor(score) && (score != 0 || !signbit(score))) {
-        if (!reserve(out, ENTRY_HEADER_MAX_BYTES + BACK_LENGTH_MAX_BYTES))
-            return 0;
-        uint8_t *to = out->bytes + out->size;
-        size_t entry = put_integer(to, (int64_t)score);
-        out->size += entry + put_back_length(to + entry, entry);
-        return 1;
-    }
+    if (fabs(score) <= SCORE_INTEGER_LIMIT && score == floor(score) && (score != 0 || !signbit(score)))
+        return append_integer_entry(out, (int64_t)score);
     PyObject *text = double_text(score);
     int done = text && append_entry(out, (uint8_t *)PyBytes_AS_STRING(text), (size_t)PyBytes_GET_SIZE(text));
     Py_XDECREF(text);
@@ -220,8 +214,7 @@ PyObject *read_entries(PyObject *Py_UNUSED(module), PyObject *const *arguments, 
             PyErr_SetString(DeepDamage, "listpack: unknown encoding, or entry leaves the buffer");
             goto failed;
         }
-        PyObject *text = entry.text ? PyBytes_FromStringAndSize((const char *)entry.text, (Py_ssize_t)entry.length)
-                                    : integer_text(entry.number);
+        PyObject *text = object_of(&entry);
         int appended = text ? PyList_Append(entries, text) : -1;
         Py_XDECREF(text);
         if (appended < 0)

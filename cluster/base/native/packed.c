@@ -112,22 +112,9 @@ int open_pack(const uint8_t *packed, size_t size, Pack *pack)
 static int next_string(const Pack *pack, size_t *position, Entry *entry)
 {
     Input in = {pack->data + *position, pack->data + pack->last};
-    uint64_t length;
-    *entry = (Entry){0};
-    if (*in.at >= 0xC0) {
-        size_t width = (size_t)1 << (*in.at & 3);
-        if (*in.at > 0xC2 || (size_t)(in.end - in.at) <= width)
-            return 0;
-        entry->number = read_little_endian(in.at + 1, width);
-        *position += 1 + width;
-        return 1;
-    }
-    if (!read_length(&in, &length) || length > (uint64_t)(in.end - in.at))
-        return 0;
-    entry->text = in.at;
-    entry->length = length;
-    *position = (size_t)(in.at - pack->data) + length;
-    return 1;
+    int is_read = read_plain(&in, entry);
+    *position = (size_t)(in.at - pack->data);
+    return is_read;
 }
 
 /* Read the entry at `*position` and move past it. Return 0 at the end. */
@@ -143,20 +130,9 @@ static inline int next(const Pack *pack, size_t *position, Entry *entry)
     return 1;
 }
 
-/* Return the text of an entry, perhaps in `room`, and set its length. */
-static const uint8_t *text_of(const Entry *entry, char room[INT64_TEXT_MAX_BYTES + 2], size_t *length)
+int next_packed(const Pack *pack, size_t *position, Entry *entry)
 {
-    *length = entry->length;
-    if (entry->text)
-        return entry->text;
-    *length = put_signed((uint8_t *)room, entry->number);
-    return (uint8_t *)room;
-}
-
-static PyObject *object_of(const Entry *entry)
-{
-    return entry->text ? PyBytes_FromStringAndSize((const char *)entry->text, (Py_ssize_t)entry->length)
-                       : integer_text(entry->number);
+    return next(pack, position, entry);
 }
 
 /* Return the score in an entry. Sets an exception if memory runs out. */
@@ -318,13 +294,12 @@ PyObject *packed_matches(const Pack *pack, PyObject *element, Py_ssize_t most, i
 }
 
 /* Compare the text of an entry with a word, as memcmp does. */
-static int compare(const Entry *entry, const Word *word)
+static int compare(Entry entry, const Word *word)
 {
-    char room[INT64_TEXT_MAX_BYTES + 2];
-    size_t length;
-    const uint8_t *text = text_of(entry, room, &length);
-    int order = memcmp(text, word->text, length < word->size ? length : word->size);
-    return order ? order : (length > word->size) - (length < word->size);
+    uint8_t digits[INT64_TEXT_MAX_BYTES];
+    spell(&entry, digits);
+    int order = memcmp(entry.text, word->text, entry.length < word->size ? entry.length : word->size);
+    return order ? order : (entry.length > word->size) - (entry.length < word->size);
 }
 
 /* Return the number of members with a lower score, and set where the others begin. With an equal score, those before
@@ -340,7 +315,7 @@ static Py_ssize_t seek(const Pack *pack, double score, const Word *member, int o
             if (!next(pack, &position, &name) || !next(pack, &position, &number))
                 break;
             double other = score_of(&number);
-            if (other != score ? other > score : member ? compare(&name, member) > 0 : !or_equal)
+            if (other != score ? other > score : member ? compare(name, member) > 0 : !or_equal)
                 break;
             *place = position;
         }
@@ -360,7 +335,7 @@ Py_ssize_t packed_below_member(const Pack *pack, PyObject *member, int or_equal)
     Py_ssize_t below = 0;
     size_t position = pack->first;
     Entry entry;
-    while (next(pack, &position, &entry) && compare(&entry, &word) < or_equal && next(pack, &position, &entry))
+    while (next(pack, &position, &entry) && compare(entry, &word) < or_equal && next(pack, &position, &entry))
         below++;
     return below;
 }
@@ -406,16 +381,16 @@ static int append(Output *to, Pack *pack, const uint8_t *text, size_t size)
 /* Convert an intset or a compact hash to a type that has strings. `head` is its code with flags. */
 static int convert(Output *out, Pack *pack, int head)
 {
-    char room[INT64_TEXT_MAX_BYTES + 2];
-    size_t position = pack->first, length;
+    uint8_t digits[INT64_TEXT_MAX_BYTES];
+    size_t position = pack->first;
     Pack converted = {.head = head, .count = pack->count};
     Entry entry;
     Output strings;
     begin(&strings);
     int done = 1;
     while (done && next(pack, &position, &entry)) {
-        const uint8_t *text = text_of(&entry, room, &length);
-        done = append(&strings, &converted, text, length);
+        spell(&entry, digits);
+        done = append(&strings, &converted, entry.text, entry.length);
     }
     converted.first = pack->first;
     done = done && splice(out, &converted, pack->first, pack->last, strings.bytes, strings.size);

@@ -81,24 +81,14 @@ static PyObject *read_compressed(Input *in)
 
 PyObject *read_string(Input *in)
 {
-    uint64_t length;
-    if (in->at == in->end)
-        return NULL;
-    unsigned first = *in->at;
-    if (first < 0xC0) {
-        if (!read_length(in, &length) || length > (uint64_t)(in->end - in->at))
-            return NULL;
-        in->at += length;
-        return new_text((const char *)in->at - length, (Py_ssize_t)length);
-    }
-    in->at++;
-    if (first == COMPRESSED)
+    Entry entry;
+    if (in->at < in->end && *in->at == COMPRESSED) {
+        in->at++;
         return read_compressed(in);
-    int width = first <= 0xC2 ? 1 << (first & 3) : 0;
-    if (!width || in->end - in->at < width)
+    }
+    if (!read_plain(in, &entry))
         return NULL;
-    in->at += width;
-    return integer_text(read_little_endian(in->at - width, (size_t)width));
+    return entry.text ? new_text((const char *)entry.text, (Py_ssize_t)entry.length) : integer_text(entry.number);
 }
 
 /* Conditions for a collection to stay as it is in the file; see packing_limits in packed.py. */
@@ -147,36 +137,21 @@ static int measure_intset(const uint8_t *data, size_t size, size_t *count)
 /* Check the members of a set, up to `most_integers` of which would become an intset. Set the length of the longest. */
 static int measure_members(Input *in, long long most_integers, size_t *count, size_t *longest)
 {
-    uint64_t members, length;
+    uint64_t members;
     size_t integers = 0;
     Names names;
     if (!read_length(in, &members) || !members || members > MOST_NAMES)
         return 0;
     clear_names(&names);
     for (*longest = 0, *count = 0; *count < members; ++*count) {
-        Entry member = {0};
-        if (in->at == in->end)
+        Entry member;
+        if (!read_plain(in, &member))
             return 0;
-        if (*in->at >= 0xC0 && *in->at <= 0xC2) {
-            int width = 1 << (*in->at++ & 3);
-            if (in->end - in->at < width)
-                return 0;
-            member.number = read_little_endian(in->at, (size_t)width);
-            in->at += width;
-            integers++;
-        } else {
-            if (!read_length(in, &length) || length > (uint64_t)(in->end - in->at))
-                return 0;
-            member.text = in->at;
-            member.length = length;
-            in->at += length;
-            *longest = length > *longest ? length : *longest;
-            if (parse_integer(member.text, member.length, &member.number)) {
-                if (member.number >= INT32_MIN && member.number <= INT32_MAX)
-                    return 0; /* It could equal one that is stored as an integer. */
-                integers++;
-            }
-        }
+        int is_integer = !member.text || parse_integer(member.text, member.length, &member.number);
+        if (member.text && is_integer && member.number >= INT32_MIN && member.number <= INT32_MAX)
+            return 0; /* It could equal one that is stored as an integer. */
+        integers += (size_t)is_integer;
+        *longest = member.length > *longest ? member.length : *longest;
         if (!add_name(&names, &member))
             return 0;
     }

@@ -30,43 +30,37 @@ static int append_head(Output *out, int code, const Record *record, int compress
 }
 
 /* Copy `count` strings from a packed value, and compress them if the file has to be compressed. */
-static Outcome copy_strings(Output *out, Input *in, uint64_t count, int compresses)
+static int copy_strings(Output *out, Input *in, uint64_t count, int compresses)
 {
-    for (int done = 1; count; count--) {
+    for (Entry entry; count; count--) {
         const uint8_t *start = in->at;
-        uint64_t length = 0;
-        if (start < in->end && *start >= 0xC0)
-            in->at += 1 + ((size_t)1 << (*start & 3)); /* an integer */
-        else if (!read_length(in, &length))
-            return LEFT;
-        if (length > (uint64_t)(in->end - in->at))
-            return LEFT;
-        done = length ? append_string(out, in->at, length, compresses) : append_bytes(out, start, (size_t)(in->at - start));
-        in->at += length;
-        if (!done)
-            return FAILED;
+        if (!read_plain(in, &entry))
+            return 0;
+        if (!(entry.length ? append_string(out, entry.text, entry.length, compresses)
+                           : append_bytes(out, start, (size_t)(in->at - start))))
+            return 0;
     }
-    return WRITTEN;
+    return 1;
 }
 
 /* Write a packed value, and compress its texts if necessary. */
-static Outcome write_packed(Output *out, const Record *record, int compresses)
+static int write_packed(Output *out, const Record *record, int compresses)
 {
     const uint8_t *bytes = record->value;
     Input in = {bytes + 1, bytes + record->value_size};
     int code = bytes[0] & CODE_MASK, has_strings = code == SET || code == HASH;
     uint64_t count = 1;
     if (!append_head(out, code, record, compresses))
-        return FAILED;
+        return 0;
     if (has_strings && !(bytes[0] & HAS_LONG_TEXTS))
-        return append_bytes(out, in.at, (size_t)(in.end - in.at)) ? WRITTEN : FAILED;
+        return append_bytes(out, in.at, (size_t)(in.end - in.at));
     if (code == LIST_QUICKLIST_2) {
         if (!append_bytes(out, in.at, 2)) /* one node, which is a listpack */
-            return FAILED;
+            return 0;
         in.at += 2;
     }
     if (has_strings && (!read_length(&in, &count) || !append_length(out, count)))
-        return FAILED;
+        return 0;
     return copy_strings(out, &in, code == HASH ? 2 * count : count, compresses);
 }
 
@@ -79,7 +73,7 @@ int append_record(Output *out, const Record *record, int compresses)
         return append_head(out, MODULE_2, record, compresses) && append_length(out, record->module_id) &&
                append_length(out, MODULE_STRING) && append_string(out, record->value, record->value_size, compresses) &&
                append_length(out, MODULE_EOF);
-    if (write_packed(out, record, compresses) == WRITTEN)
+    if (write_packed(out, record, compresses))
         return 1;
     if (!PyErr_Occurred())
         PyErr_SetString(PyExc_ValueError, "a packed value is corrupt");

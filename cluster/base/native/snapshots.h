@@ -164,6 +164,27 @@ static inline int64_t read_little_endian(const uint8_t *from, size_t width)
     return (int64_t)(number << unused) >> unused;
 }
 
+/* Read an integer or an uncompressed string of an RDB file, without a copy. Return 0 if there is none. */
+static inline int read_plain(Input *in, Entry *entry)
+{
+    uint64_t length;
+    *entry = (Entry){0};
+    if (in->at < in->end && *in->at >= 0xC0 && *in->at <= 0xC2) {
+        size_t width = (size_t)1 << (*in->at++ & 3);
+        if ((size_t)(in->end - in->at) < width)
+            return 0;
+        entry->number = read_little_endian(in->at, width);
+        in->at += width;
+        return 1;
+    }
+    if (!read_length(in, &length) || length > (uint64_t)(in->end - in->at))
+        return 0;
+    entry->text = in->at;
+    entry->length = length;
+    in->at += length;
+    return 1;
+}
+
 /* Codes in RDB files; see rdb_format.py. */
 enum {
     STRING = 0,
@@ -243,6 +264,12 @@ static inline void spell(Entry *entry, uint8_t digits[INT64_TEXT_MAX_BYTES])
     }
 }
 
+static inline PyObject *object_of(const Entry *entry)
+{
+    return entry->text ? PyBytes_FromStringAndSize((const char *)entry->text, (Py_ssize_t)entry->length)
+                       : integer_text(entry->number);
+}
+
 /* Read a text that is exactly how an integer of 64 bits is printed. Return 0 for all other texts, such as "007". */
 static inline int parse_integer(const uint8_t *text, size_t size, int64_t *number)
 {
@@ -304,6 +331,8 @@ int open_pack(const uint8_t *packed, size_t size, Pack *pack);
 int kind_of(const Pack *pack);
 /* Return the number of fields or members. */
 size_t packed_size(const Pack *pack);
+/* Read the entry at `*position`, which begins as `first`, and move past it. Return 0 at the end. */
+int next_packed(const Pack *pack, size_t *position, Entry *entry);
 /* Return the text of a field, True for the member of a set, the score of a member, or None. */
 PyObject *packed_item(const Pack *pack, PyObject *name);
 /* Return `count` fields or members from a position on, each followed by its text or score. */

@@ -231,8 +231,7 @@ static int take_pairs(const Node *node, const Row *row, Taker *take, void *to)
 
 static int add_to_list(void *list, const Entry *entry)
 {
-    PyObject *text = entry->text ? PyBytes_FromStringAndSize((const char *)entry->text, (Py_ssize_t)entry->length)
-                                 : integer_text(entry->number);
+    PyObject *text = object_of(entry);
     int done = text && PyList_Append(list, text) == 0;
     Py_XDECREF(text);
     return done;
@@ -516,29 +515,13 @@ static PyObject *pack(Node *node, PyObject *Py_UNUSED(unused))
     return result;
 }
 
-/* Return whether all items from `place` on are as Redis writes them, and count them. */
-static int check_items(const uint8_t *data, size_t last, size_t place, size_t *count)
-{
-    Entry item;
-    int64_t number;
-    for (*count = 0; place < last; ++*count)
-        if (!next_entry(data, last, &place, &item) || (item.text && parse_integer(item.text, item.length, &number)))
-            return 0;
-    return 1;
-}
-
 /* Fill a new node with the rest of a listpack. Return 0 if it is not as usual, perhaps with an exception set. */
 static int fill(Node *node, const uint8_t *data, size_t size, Id least)
 {
     Entry live, dead, item;
-    size_t place = LISTPACK_HEADER_BYTES, last = size - 1, items;
-    uint8_t header[LISTPACK_HEADER_BYTES];
+    size_t place = LISTPACK_HEADER_BYTES, last = size - 1, items, longest;
     int64_t number;
-    if (size <= LISTPACK_HEADER_BYTES + 1 || data[last] != LISTPACK_END || !check_items(data, last, place, &items))
-        return 0;
-    put_little_endian(header, size, 4);
-    put_little_endian(header + 4, items < COUNT_UNKNOWN ? items : COUNT_UNKNOWN, 2);
-    if (items < 4 || memcmp(header, data, sizeof header) || !next_entry(data, last, &place, &live) ||
+    if (!measure_listpack(data, size, ELEMENTS, &items, &longest) || items < 4 || !next_entry(data, last, &place, &live) ||
         !next_entry(data, last, &place, &dead) || live.text || dead.text)
         return 0;
     if (!add_items(node, data + place, last - place))
