@@ -178,12 +178,7 @@ static inline PyObject *scan_index(const Index *index, EntryReader *read, const 
             break;
         uint32_t hash = reversed((uint32_t)rank);
         for (const Item *entry = *bucket_of(index, hash); entry; entry = entry->next) {
-            if (entry->hash != hash)
-                continue;
-            PyObject *object = read(table, entry);
-            int is_added = object && !PyList_Append(found, object);
-            Py_XDECREF(object);
-            if (!is_added) {
+            if (entry->hash == hash && !append_new(found, read(table, entry))) {
                 Py_DECREF(found);
                 return NULL;
             }

@@ -62,6 +62,14 @@ extern PyObject *abandoned;
 /* stream_nodes.c: the same for the type StreamNode. */
 int add_stream_type(PyObject *module);
 
+/* Append a new object, which may be NULL, to a list, and release it. Return 0 if it was not added. */
+static inline int append_new(PyObject *list, PyObject *object)
+{
+    int is_added = object && !PyList_Append(list, object);
+    Py_XDECREF(object);
+    return is_added;
+}
+
 /* Read bytes or a bytearray. Return -1 with an exception set for other objects. */
 static inline int read_buffer(PyObject *value, const char **text, size_t *length)
 {

@@ -64,11 +64,8 @@ typedef struct {
 
 static int end_node(Cutting *cutting)
 {
-    PyObject *bound = PyLong_FromSize_t(cutting->position);
-    int done = bound && !PyList_Append(cutting->bounds, bound);
-    Py_XDECREF(bound);
     cutting->size = cutting->count = 0;
-    return done;
+    return append_new(cutting->bounds, PyLong_FromSize_t(cutting->position));
 }
 
 static inline int cut(void *state, const uint8_t *text, size_t size)
@@ -113,14 +110,10 @@ static inline int pack(void *state, const uint8_t *text, size_t size)
 PyObject *list_node(PyObject *module, PyObject *pieces)
 {
     Packing packing;
-    PyObject *node = NULL;
     begin(&packing.out);
     packing.count = 0;
     packing.out.size = LISTPACK_HEADER_BYTES;
-    if (walk(pieces, pack, &packing) && close_listpack(&packing.out, packing.count))
-        node = PyBytes_FromStringAndSize((char *)packing.out.bytes, (Py_ssize_t)packing.out.size);
-    end(&packing.out);
-    return node;
+    return finish(&packing.out, walk(pieces, pack, &packing) && close_listpack(&packing.out, packing.count));
 }
 
 static inline int append_tag(Output *out, uint8_t tag, size_t size)
@@ -146,15 +139,12 @@ static int append_node(Output *out, const uint8_t *data, size_t last, size_t *po
 PyObject *node_of_pack(const Pack *pack, size_t first, size_t count)
 {
     size_t position = pack_offset(pack, first);
-    PyObject *node = NULL;
     Output out;
     begin(&out);
-    if (kind_of(pack) == LIST && append_node(&out, pack->data, pack->last, &position, count))
-        node = PyBytes_FromStringAndSize((char *)out.bytes, (Py_ssize_t)out.size);
-    else if (!PyErr_Occurred())
+    int done = kind_of(pack) == LIST && append_node(&out, pack->data, pack->last, &position, count);
+    if (!done && !PyErr_Occurred())
         refuse();
-    end(&out);
-    return node;
+    return finish(&out, done);
 }
 
 /* packed_nodes(listpack): see snapshots.py. The nodes get equal shares of the elements. */
@@ -168,16 +158,14 @@ PyObject *packed_nodes(PyObject *module, PyObject *listpack)
     if (left < NODE_ELEMENTS / 2 || size > left * (NODE_BYTES / NODE_ELEMENTS) ||
         read_little_endian(data, 4) != (int64_t)size || data[size - 1] != LISTPACK_END)
         Py_RETURN_NONE;
-    PyObject *nodes = PyList_New(0), *node;
+    PyObject *nodes = PyList_New(0);
     int suits = nodes != NULL;
     Output out;
     begin(&out);
     for (size_t count; suits && left; left -= count, out.size = 0) {
         count = left / ((left + NODE_ELEMENTS - 1) / NODE_ELEMENTS);
-        suits = append_node(&out, data, size - 1, &position, count);
-        node = suits ? Py_BuildValue("(y#n)", out.bytes, (Py_ssize_t)out.size, (Py_ssize_t)count) : NULL;
-        suits = node && !PyList_Append(nodes, node);
-        Py_XDECREF(node);
+        suits = append_node(&out, data, size - 1, &position, count) &&
+                append_new(nodes, Py_BuildValue("(y#n)", out.bytes, (Py_ssize_t)out.size, (Py_ssize_t)count));
     }
     end(&out);
     if (suits && position == size - 1)

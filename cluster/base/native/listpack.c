@@ -115,15 +115,9 @@ int close_listpack(Output *out, size_t count)
     return 1;
 }
 
-/* Return a listpack of `count` entries, which have been appended. */
-static PyObject *finish_listpack(Output *out, size_t count)
-{
-    return close_listpack(out, count) ? PyBytes_FromStringAndSize((char *)out->bytes, (Py_ssize_t)out->size) : NULL;
-}
-
 PyObject *encode_listpack(PyObject *Py_UNUSED(module), PyObject *entries)
 {
-    PyObject *sequence = PySequence_Fast(entries, "entries must be iterable"), *result = NULL;
+    PyObject *sequence = PySequence_Fast(entries, "entries must be iterable");
     if (!sequence)
         return NULL;
     Output out;
@@ -132,9 +126,7 @@ PyObject *encode_listpack(PyObject *Py_UNUSED(module), PyObject *entries)
     Py_ssize_t count = PySequence_Fast_GET_SIZE(sequence), index = 0;
     while (index < count && append_object(&out, PySequence_Fast_GET_ITEM(sequence, index)))
         index++;
-    if (index == count)
-        result = finish_listpack(&out, (size_t)count);
-    end(&out);
+    PyObject *result = finish(&out, index == count && close_listpack(&out, (size_t)count));
     Py_DECREF(sequence);
     return result;
 }
@@ -214,10 +206,7 @@ PyObject *read_entries(PyObject *Py_UNUSED(module), PyObject *const *arguments, 
             PyErr_SetString(DeepDamage, "listpack: unknown encoding, or entry leaves the buffer");
             goto failed;
         }
-        PyObject *text = object_of(&entry);
-        int appended = text ? PyList_Append(entries, text) : -1;
-        Py_XDECREF(text);
-        if (appended < 0)
+        if (!append_new(entries, object_of(&entry)))
             goto failed;
     }
     return Py_BuildValue("(Nn)", entries, (Py_ssize_t)place);

@@ -292,9 +292,7 @@ static PyObject *next_piece(Iterator *iterator)
         const Item *entry = place ? place->entry : ENTRIES(&table->index)[iterator->place];
         done = append_rdb_item(&out, table, entry, iterator->compress_up_to);
     }
-    PyObject *piece = done && out.size ? PyBytes_FromStringAndSize((char *)out.bytes, (Py_ssize_t)out.size) : NULL;
-    end(&out);
-    return piece;
+    return finish(&out, done && out.size);
 }
 
 static PyObject *next(Iterator *iterator)

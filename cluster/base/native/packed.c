@@ -283,12 +283,9 @@ PyObject *packed_matches(const Pack *pack, PyObject *element, Py_ssize_t most, i
     for (size_t seen = 0; found && seen < pack->count && PyList_GET_SIZE(found) < most; seen++) {
         if (backwards)
             position = start = previous(pack, start);
-        if (!next(pack, &position, &entry) || !is_word(&entry, &word))
-            continue;
-        PyObject *number = PyLong_FromSize_t(backwards ? pack->count - 1 - seen : seen);
-        if (!number || PyList_Append(found, number))
+        if (next(pack, &position, &entry) && is_word(&entry, &word) &&
+            !append_new(found, PyLong_FromSize_t(backwards ? pack->count - 1 - seen : seen)))
             Py_CLEAR(found);
-        Py_XDECREF(number);
     }
     return found;
 }

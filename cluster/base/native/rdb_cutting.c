@@ -117,9 +117,7 @@ static int add_entry(Cut *cut, PyObject *key, PyObject *body, int64_t expire_ms,
     PyObject *time = expire_ms == -1 ? Py_NewRef(Py_None) : PyLong_FromLongLong(expire_ms);
     PyObject *entry = Py_BuildValue("(ONNONKK)", cut->database, key, body, cut->version, time, (unsigned long long)size,
                                     (unsigned long long)members);
-    int is_added = entry && PyList_Append(cut->entries, entry) == 0;
-    Py_XDECREF(entry);
-    return is_added;
+    return append_new(cut->entries, entry);
 }
 
 static int end_chunk(Cut *cut, Chunk *chunk)

@@ -274,9 +274,8 @@ static PyObject *read_key(Input *in, const Limits *limits, PyObject *uses)
     if (entry && usage) {
         PyObject *row = usage == IDLE ? Py_BuildValue("(OKO)", key, (unsigned long long)use, Py_None)
                                       : Py_BuildValue("(OOi)", key, Py_None, (int)use);
-        if (!row || PyList_Append(uses, row) < 0)
+        if (!append_new(uses, row))
             Py_CLEAR(entry);
-        Py_XDECREF(row);
     }
     Py_XDECREF(key);
     Py_XDECREF(value);
@@ -301,18 +300,13 @@ PyObject *read_keys(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_
         return NULL;
     const uint8_t *data = (uint8_t *)PyBytes_AS_STRING(arguments[0]);
     Py_ssize_t size = PyBytes_GET_SIZE(arguments[0]);
-    PyObject *entries = PyList_New(0), *entry;
+    PyObject *entries = PyList_New(0);
     if (!entries)
         return NULL;
     Input in = {data + (position < 0 || position > size ? size : position), data + size};
     const uint8_t *behind = in.at;
-    while (PyList_GET_SIZE(entries) < most && (entry = read_key(&in, arguments[3] == Py_None ? NULL : limits, uses))) {
-        int appended = PyList_Append(entries, entry);
-        Py_DECREF(entry);
-        if (appended < 0)
-            break;
+    while (PyList_GET_SIZE(entries) < most && append_new(entries, read_key(&in, arguments[3] == Py_None ? NULL : limits, uses)))
         behind = in.at;
-    }
     if (PyErr_Occurred() && !PyErr_ExceptionMatches(RdbError)) {
         Py_DECREF(entries);
         return NULL;

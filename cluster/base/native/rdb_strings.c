@@ -68,6 +68,14 @@ int append_string(Output *out, const uint8_t *text, size_t size, int compresses)
     return 1;
 }
 
+static int append_text(Output *out, PyObject *text, int compresses)
+{
+    if (PyBytes_Check(text))
+        return append_string(out, (uint8_t *)PyBytes_AS_STRING(text), (size_t)PyBytes_GET_SIZE(text), compresses);
+    PyErr_SetString(PyExc_TypeError, "a text must be bytes");
+    return 0;
+}
+
 PyObject *encode_strings(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2) {
@@ -75,31 +83,16 @@ PyObject *encode_strings(PyObject *Py_UNUSED(module), PyObject *const *arguments
         return NULL;
     }
     int compresses = PyObject_IsTrue(arguments[1]);
-    PyObject *texts = PySequence_Fast(arguments[0], "texts must be iterable"), *result = NULL;
-    if (!texts || compresses < 0)
-        goto finished;
+    PyObject *texts = compresses < 0 ? NULL : PySequence_Fast(arguments[0], "texts must be iterable");
+    if (!texts)
+        return NULL;
+    int done = 1;
     Output out;
     begin(&out);
-    for (Py_ssize_t index = 0; index < PySequence_Fast_GET_SIZE(texts); index++) {
-        PyObject *text = PySequence_Fast_GET_ITEM(texts, index);
-        if (!PyBytes_Check(text)) {
-            PyErr_SetString(PyExc_TypeError, "a text must be bytes");
-            goto ended;
-        }
-        if (!append_string(&out, (uint8_t *)PyBytes_AS_STRING(text), (size_t)PyBytes_GET_SIZE(text), compresses))
-            goto ended;
-    }
-    result = PyBytes_FromStringAndSize((char *)out.bytes, (Py_ssize_t)out.size);
-ended:
-    end(&out);
-finished:
-    Py_XDECREF(texts);
-    return result;
-}
-
-int append_text(Output *out, PyObject *text, int compresses)
-{
-    return append_string(out, (uint8_t *)PyBytes_AS_STRING(text), (size_t)PyBytes_GET_SIZE(text), compresses);
+    for (Py_ssize_t index = 0; done && index < PySequence_Fast_GET_SIZE(texts); index++)
+        done = append_text(&out, PySequence_Fast_GET_ITEM(texts, index), compresses);
+    Py_DECREF(texts);
+    return finish(&out, done);
 }
 
 PyObject *encode_members(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
@@ -113,19 +106,15 @@ PyObject *encode_members(PyObject *Py_UNUSED(module), PyObject *const *arguments
     int compresses = PyObject_IsTrue(arguments[2]);
     if (PyErr_Occurred())
         return NULL;
-    PyObject *member, *result = NULL;
+    int done = 1;
     Output out;
     begin(&out);
-    while (PyDict_Next(arguments[0], &position, &member, NULL)) {
+    for (PyObject *member; done && PyDict_Next(arguments[0], &position, &member, NULL);) {
         if (PyBytes_GET_SIZE(member) > longest) {
-            result = Py_NewRef(Py_None);
-            goto finished;
+            end(&out);
+            Py_RETURN_NONE;
         }
-        if (!append_text(&out, member, compresses))
-            goto finished;
+        done = append_text(&out, member, compresses);
     }
-    result = PyBytes_FromStringAndSize((char *)out.bytes, (Py_ssize_t)out.size);
-finished:
-    end(&out);
-    return result;
+    return finish(&out, done);
 }

@@ -157,18 +157,9 @@ PyObject *scan(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
     PyObject *previous = NULL; /* borrowed from requests */
     PyObject *request;
     while ((request = read_request(&at, end, previous)) != NULL) {
-        int failed = PyList_Append(requests, request);
-        Py_DECREF(request);
-        if (failed)
+        if (!append_new(requests, request) || (ends != NULL && !append_new(ends, PyLong_FromSsize_t(at - start))))
             return NULL;
         previous = request;
-        if (ends != NULL) {
-            PyObject *position = PyLong_FromSsize_t(at - start);
-            failed = position == NULL || PyList_Append(ends, position);
-            Py_XDECREF(position);
-            if (failed)
-                return NULL;
-        }
     }
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(at - start);
 }

@@ -96,6 +96,14 @@ static inline void end(Output *out)
         PyMem_Free(out->bytes);
 }
 
+/* End a buffer, and return its content if `is_complete`, otherwise NULL. */
+static inline PyObject *finish(Output *out, int is_complete)
+{
+    PyObject *content = is_complete ? PyBytes_FromStringAndSize((char *)out->bytes, (Py_ssize_t)out->size) : NULL;
+    end(out);
+    return content;
+}
+
 /* Make room for `count` more bytes. Return 0, with an exception set, if there is no memory. */
 static inline int reserve(Output *out, size_t count)
 {
@@ -294,12 +302,9 @@ static inline int parse_integer(const uint8_t *text, size_t size, int64_t *numbe
     return value <= (uint64_t)INT64_MAX + negative;
 }
 
-/* rdb_strings.c: append a string in the shortest of its forms, given as bytes or as an object. These
- * functions and the next ones return 0, with an exception set, if there is no memory.
- */
+/* rdb_strings.c: append a string in the shortest of its forms. This function and the next ones return 0, with an
+ * exception set, if there is no memory. */
 int append_string(Output *out, const uint8_t *text, size_t size, int compresses);
-int append_text(Output *out, PyObject *text, int compresses);
-
 int append_length(Output *out, uint64_t length);
 /* Write a length; return the number of its bytes. */
 size_t put_length(uint8_t *to, uint64_t length);

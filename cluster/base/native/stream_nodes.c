@@ -192,10 +192,8 @@ static PyObject *span(Node *node, PyObject *const *arguments, Py_ssize_t count)
             continue;
         if (compare(row.id, end) > 0)
             break; /* The ids of live entries ascend. */
-        PyObject *position = PyLong_FromSize_t(place);
-        if (!position || PyList_Append(positions, position) < 0)
+        if (!append_new(positions, PyLong_FromSize_t(place)))
             Py_CLEAR(positions);
-        Py_XDECREF(position);
         if (most && !backwards && positions && PyList_GET_SIZE(positions) == most)
             break;
     }
@@ -231,10 +229,7 @@ static int take_pairs(const Node *node, const Row *row, Taker *take, void *to)
 
 static int add_to_list(void *list, const Entry *entry)
 {
-    PyObject *text = object_of(entry);
-    int done = text && PyList_Append(list, text) == 0;
-    Py_XDECREF(text);
-    return done;
+    return append_new(list, object_of(entry));
 }
 
 static PyObject *pairs_at(Node *node, PyObject *position)
@@ -505,14 +500,11 @@ static PyObject *copy(Node *node, PyObject *Py_UNUSED(unused))
 static PyObject *pack(Node *node, PyObject *Py_UNUSED(unused))
 {
     Output out;
-    PyObject *result = NULL;
     begin(&out);
     out.size = LISTPACK_HEADER_BYTES;
-    if (append_integer_entry(&out, node->count - node->dead_count) && append_integer_entry(&out, node->dead_count) &&
-        append_bytes(&out, node->bytes, node->size) && close_listpack(&out, node->items + 2))
-        result = PyBytes_FromStringAndSize((char *)out.bytes, (Py_ssize_t)out.size);
-    end(&out);
-    return result;
+    int done = append_integer_entry(&out, node->count - node->dead_count) && append_integer_entry(&out, node->dead_count) &&
+               append_bytes(&out, node->bytes, node->size) && close_listpack(&out, node->items + 2);
+    return finish(&out, done);
 }
 
 /* Fill a new node with the rest of a listpack. Return 0 if it is not as usual, perhaps with an exception set. */

@@ -619,9 +619,8 @@ static PyObject *put(Table *table, PyObject *const *args, Py_ssize_t nargs)
         Py_XDECREF(before);
         if (!is_changed)
             return PyErr_NoMemory();
-    } else {
-        if (!add_entry(table, args[0], &value))
-            return PyErr_NoMemory();
+    } else if (!add_entry(table, args[0], &value)) {
+        return PyErr_NoMemory();
     }
     return PyBool_FromLong(was_due);
 }
@@ -1292,10 +1291,8 @@ static PyObject *keys_with(Table *table, PyObject *args)
         size_t size = (size_t)PyBytes_GET_SIZE(text);
         if (size && !memmem(entry->bytes, entry->key_size, PyBytes_AS_STRING(text), size))
             continue;
-        PyObject *key = key_of(entry);
-        if (!key || PyList_Append(keys, key) < 0)
+        if (!append_new(keys, key_of(entry)))
             Py_CLEAR(keys);
-        Py_XDECREF(key);
     }
     return keys;
 }
@@ -1366,10 +1363,8 @@ static PyObject *look_ahead_slots(Table *table, PyObject *slots)
 static int end_chunk(PyObject *chunks, Output *out, const Record *last, int *count)
 {
     PyObject *chunk = Py_BuildValue("(y#y#i)", last->key, (Py_ssize_t)last->key_size, out->bytes, (Py_ssize_t)out->size, *count);
-    int is_added = chunk && !PyList_Append(chunks, chunk);
-    Py_XDECREF(chunk);
     out->size = *count = 0;
-    return is_added;
+    return append_new(chunks, chunk);
 }
 
 static PyObject *slots_part(Table *table, PyObject *args)
@@ -1419,12 +1414,9 @@ static PyObject *slot_keys(Table *table, PyObject *const *args, Py_ssize_t nargs
     if (slot < 0 || (count == -1 && PyErr_Occurred()))
         return NULL;
     PyObject *keys = PyList_New(0);
-    for (uint32_t next = table->slots[slot]; keys && next && count--; next = LINKS(table)[next - 1].next) {
-        PyObject *key = key_of(ENTRIES(&table->index)[next - 1]);
-        if (!key || PyList_Append(keys, key))
+    for (uint32_t next = table->slots[slot]; keys && next && count--; next = LINKS(table)[next - 1].next)
+        if (!append_new(keys, key_of(ENTRIES(&table->index)[next - 1])))
             Py_CLEAR(keys);
-        Py_XDECREF(key);
-    }
     return keys;
 }
 
