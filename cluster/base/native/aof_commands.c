@@ -141,10 +141,8 @@ static Outcome write_key(Output *out, PyObject *key, PyObject *value, const void
 
 PyObject *encode_commands(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    if (count != 4 || !PyDict_CheckExact(arguments[0]) || !PyDict_CheckExact(arguments[2])) {
-        PyErr_SetString(PyExc_TypeError, "encode_commands(table: dict, position: int, expires: dict, enough: int)");
-        return NULL;
-    }
+    if (count != 4 || !PyDict_CheckExact(arguments[0]) || !PyDict_CheckExact(arguments[2]))
+        return misused("encode_commands(table: dict, position: int, expires: dict, enough: int)");
     Py_ssize_t position = PyLong_AsSsize_t(arguments[1]), enough = PyLong_AsSsize_t(arguments[3]);
     const Context context = {arguments[2], (size_t)enough};
     return PyErr_Occurred() ? NULL : encode_table(arguments[0], position, context.enough, write_key, &context);

@@ -65,7 +65,7 @@ PyObject *combine_bits(PyObject *module, PyObject *const *args, Py_ssize_t nargs
     const char *from = NULL;
     size_t length = 0, size = 0;
     if (nargs != 2 || !PyBytes_Check(args[0]) || !PyList_Check(args[1]))
-        return PyErr_Format(PyExc_TypeError, "combine_bits() takes an operator and a list of strings");
+        return misused("combine_bits() takes an operator and a list of strings");
     for (Py_ssize_t index = 0; index < PyList_GET_SIZE(args[1]); index++, size = Py_MAX(size, length))
         if (read_buffer(PyList_GET_ITEM(args[1], index), &from, &length) < 0)
             return NULL;

@@ -165,10 +165,8 @@ static inline PyObject *scan_index(const Index *index, EntryReader *read, const 
 {
     uint64_t cursor = nargs == 2 ? PyLong_AsUnsignedLongLong(args[0]) : 0; /* Clients send 64 bits on all machines. */
     uint64_t count = nargs == 2 ? PyLong_AsUnsignedLongLong(args[1]) : 0;
-    if (nargs != 2 || PyErr_Occurred()) {
-        PyErr_SetString(PyExc_TypeError, "scan(cursor: int, count: int)");
-        return NULL;
-    }
+    if (nargs != 2 || PyErr_Occurred())
+        return misused("scan(cursor: int, count: int)");
     PyObject *found = PyList_New(0);
     if (!found)
         return NULL;

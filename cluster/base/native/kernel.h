@@ -62,6 +62,13 @@ extern PyObject *abandoned;
 /* stream_nodes.c: the same for the type StreamNode. */
 int add_stream_type(PyObject *module);
 
+/* Refuse the arguments of a call with a TypeError, and return NULL. */
+static inline PyObject *misused(const char *usage)
+{
+    PyErr_SetString(PyExc_TypeError, usage);
+    return NULL;
+}
+
 /* Append a new object, which may be NULL, to a list, and release it. Return 0 if it was not added. */
 static inline int append_new(PyObject *list, PyObject *object)
 {

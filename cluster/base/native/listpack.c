@@ -186,10 +186,8 @@ int next_wide_entry(const uint8_t *data, size_t last, size_t *position, Entry *e
 
 PyObject *read_entries(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    if (count != 3 || !PyBytes_Check(arguments[0])) {
-        PyErr_SetString(PyExc_TypeError, "read_entries(data: bytes, position: int, most: int)");
-        return NULL;
-    }
+    if (count != 3 || !PyBytes_Check(arguments[0]))
+        return misused("read_entries(data: bytes, position: int, most: int)");
     const uint8_t *data = (uint8_t *)PyBytes_AS_STRING(arguments[0]);
     Py_ssize_t size = PyBytes_GET_SIZE(arguments[0]);
     Py_ssize_t position = PyLong_AsSsize_t(arguments[1]), most = PyLong_AsSsize_t(arguments[2]);

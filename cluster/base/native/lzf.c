@@ -111,10 +111,8 @@ size_t lzf_compress(uint8_t *to, size_t room, const uint8_t *in, size_t length)
 
 PyObject *compress(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    if (count != 2 || !PyBytes_Check(arguments[0])) {
-        PyErr_SetString(PyExc_TypeError, "compress(data: bytes, max_size: int)");
-        return NULL;
-    }
+    if (count != 2 || !PyBytes_Check(arguments[0]))
+        return misused("compress(data: bytes, max_size: int)");
     Py_ssize_t length = PyBytes_GET_SIZE(arguments[0]), room = PyLong_AsSsize_t(arguments[1]);
     if (room == -1 && PyErr_Occurred())
         return NULL;
@@ -214,10 +212,8 @@ PyObject *decompressed(const uint8_t *in, size_t size, uint64_t length)
 
 PyObject *decompress(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    if (count != 2 || !PyBytes_Check(arguments[0]) || !PyLong_Check(arguments[1])) {
-        PyErr_SetString(PyExc_TypeError, "decompress(data: bytes, length: int)");
-        return NULL;
-    }
+    if (count != 2 || !PyBytes_Check(arguments[0]) || !PyLong_Check(arguments[1]))
+        return misused("decompress(data: bytes, length: int)");
     int beyond;
     long long length = PyLong_AsLongLongAndOverflow(arguments[1], &beyond);
     /* Numbers that are too great or negative are rejected as well. */

@@ -175,10 +175,8 @@ static int is_member(PyObject *member)
 
 static PyObject *get(Members *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    if (nargs < 1 || nargs > 2) {
-        PyErr_SetString(PyExc_TypeError, "get(member: bytes, default: object = None)");
-        return NULL;
-    }
+    if (nargs < 1 || nargs > 2)
+        return misused("get(member: bytes, default: object = None)");
     if (!is_member(args[0]))
         return NULL;
     Item **at = find_entry(table, args[0]);
@@ -187,10 +185,8 @@ static PyObject *get(Members *table, PyObject *const *args, Py_ssize_t nargs)
 
 static PyObject *set(Members *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    if (nargs != 2 || !PyBytes_Check(args[0]) || (table->kind == TEXTS && !PyBytes_Check(args[1]))) {
-        PyErr_SetString(PyExc_TypeError, "set(member: bytes, value: bytes | float | None)");
-        return NULL;
-    }
+    if (nargs != 2 || !PyBytes_Check(args[0]) || (table->kind == TEXTS && !PyBytes_Check(args[1])))
+        return misused("set(member: bytes, value: bytes | float | None)");
     double score = table->kind == RANKED ? PyFloat_AsDouble(args[1]) : 0;
     if (score == -1 && PyErr_Occurred())
         return NULL;
@@ -437,10 +433,8 @@ static PyObject *drain(Members *table, PyObject *limit)
 static PyObject *look_ahead(Members *table, PyObject *const *args, Py_ssize_t nargs)
 {
     Py_ssize_t first = nargs == 3 ? PyLong_AsSsize_t(args[1]) : -1, place = nargs == 3 ? PyLong_AsSsize_t(args[2]) : -1;
-    if (first < 0 || place < 0 || !PyList_Check(args[0])) {
-        PyErr_SetString(PyExc_TypeError, "look_ahead(requests: list, first: int, place: int)");
-        return NULL;
-    }
+    if (first < 0 || place < 0 || !PyList_Check(args[0]))
+        return misused("look_ahead(requests: list, first: int, place: int)");
     load_for_requests(&table->index, args[0], first, place);
     Py_RETURN_NONE;
 }

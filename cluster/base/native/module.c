@@ -12,10 +12,8 @@ PyObject *RdbError, *DeepDamage, *PackedValue;
 static PyObject *use_classes(PyObject *module, PyObject *arguments)
 {
     PyObject **places[] = {&RdbError, &DeepDamage, &PackedValue};
-    if (PyTuple_GET_SIZE(arguments) != sizeof places / sizeof *places) {
-        PyErr_SetString(PyExc_TypeError, "use_classes() takes the classes that choice.py names");
-        return NULL;
-    }
+    if (PyTuple_GET_SIZE(arguments) != sizeof places / sizeof *places)
+        return misused("use_classes() takes the classes that choice.py names");
     for (size_t index = 0; index < sizeof places / sizeof *places; index++)
         Py_XSETREF(*places[index], Py_NewRef(PyTuple_GET_ITEM(arguments, (Py_ssize_t)index)));
     Py_RETURN_NONE;

@@ -33,7 +33,7 @@ PyObject *add_decimals(PyObject *module, PyObject *const *args, Py_ssize_t nargs
     char text[DECIMAL_MAX_BYTES];
     long double left, right;
     if (nargs != 2 || !PyBytes_Check(args[0]) || !PyBytes_Check(args[1]))
-        return PyErr_Format(PyExc_TypeError, "add_decimals() takes two texts");
+        return misused("add_decimals() takes two texts");
     if (LDBL_MANT_DIG != 64 || !read_decimal(args[0], &left) || !read_decimal(args[1], &right))
         Py_RETURN_NONE;
     int size = snprintf(text, sizeof text, "%.17Lf", left + right);

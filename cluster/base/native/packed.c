@@ -609,8 +609,7 @@ PyObject *unpack_entries(PyObject *Py_UNUSED(module), PyObject *packed)
     if ((PyObject *)Py_TYPE(packed) == PackedValue &&
         open_pack((uint8_t *)PyBytes_AS_STRING(packed), (size_t)PyBytes_GET_SIZE(packed), &pack))
         return packed_entries(&pack, 0, packed_size(&pack));
-    PyErr_SetString(PyExc_TypeError, "unpack_entries(packed: PackedValue)");
-    return NULL;
+    return misused("unpack_entries(packed: PackedValue)");
 }
 
 /* Append the integers of an array. */
@@ -636,10 +635,8 @@ static int append_integers(Output *out, Pack *pack, PyObject *array)
 
 PyObject *pack_entries(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    if (count != 2 || !PyLong_Check(arguments[0])) {
-        PyErr_SetString(PyExc_TypeError, "pack_entries(head: int, entries: list[bytes | float] | array[int])");
-        return NULL;
-    }
+    if (count != 2 || !PyLong_Check(arguments[0]))
+        return misused("pack_entries(head: int, entries: list[bytes | float] | array[int])");
     Pack pack = {.data = (uint8_t *)"", .head = (int)PyLong_AsLong(arguments[0])};
     PyObject *entries = arguments[1];
     Output out;

@@ -74,7 +74,7 @@ PyObject *first_of(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
     Py_ssize_t wanted;
     if (nargs != 2 || !PyList_Check(args[0]) || (wanted = PyNumber_AsSsize_t(args[1], NULL)) < 0)
-        return PyErr_Format(PyExc_TypeError, "first_of() takes a list of numbers and a count");
+        return misused("first_of() takes a list of numbers and a count");
     Py_ssize_t count = PyList_GET_SIZE(args[0]);
     Pair *pairs = PyMem_New(Pair, count);
     if (pairs == NULL)

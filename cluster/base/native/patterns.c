@@ -104,23 +104,19 @@ PyObject *glob_matches(PyObject *module, PyObject *const *args, Py_ssize_t nargs
 {
     if (nargs < 2 || nargs > 3 || !PyBytes_Check(args[0]) || !PyBytes_Check(args[1]) ||
         (nargs == 3 && !PyBool_Check(args[2])))
-        return PyErr_Format(PyExc_TypeError, "glob_matches(pattern: bytes, name: bytes, ignore_case: bool = False)");
+        return misused("glob_matches(pattern: bytes, name: bytes, ignore_case: bool = False)");
     return PyBool_FromLong(is_match(text_of(args[0]), text_of(args[1]), nargs == 3 && args[2] == Py_True));
-}
-
-static PyObject *misused(void)
-{
-    return PyErr_Format(PyExc_TypeError, "matches_any(patterns: list[bytes], name: bytes)");
 }
 
 PyObject *matches_any(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
+    const char *usage = "matches_any(patterns: list[bytes], name: bytes)";
     if (nargs != 2 || !PyList_Check(args[0]) || !PyBytes_Check(args[1]))
-        return misused();
+        return misused(usage);
     for (Py_ssize_t index = 0; index < PyList_GET_SIZE(args[0]); index++) {
         PyObject *pattern = PyList_GET_ITEM(args[0], index);
         if (!PyBytes_Check(pattern))
-            return misused();
+            return misused(usage);
         if (is_match(text_of(pattern), text_of(args[1]), 0))
             Py_RETURN_TRUE;
     }

@@ -217,10 +217,8 @@ size_t order_bytes(const Order *order)
 
 static PyObject *rank(Members *table, PyObject *member)
 {
-    if (!PyBytes_Check(member)) {
-        PyErr_SetString(PyExc_TypeError, "rank(member: bytes)");
-        return NULL;
-    }
+    if (!PyBytes_Check(member))
+        return misused("rank(member: bytes)");
     Item **at = find_entry(table, member);
     if (!at)
         Py_RETURN_NONE;
@@ -231,19 +229,15 @@ static PyObject *rank(Members *table, PyObject *member)
 static PyObject *below_score(Members *table, PyObject *const *args, Py_ssize_t nargs)
 {
     Bound bound = {.score = nargs == 2 ? PyFloat_AsDouble(args[0]) : 0, .or_equal = nargs == 2 && args[1] == Py_True};
-    if (nargs != 2 || PyErr_Occurred()) {
-        PyErr_SetString(PyExc_TypeError, "below_score(score: float, or_equal: bool)");
-        return NULL;
-    }
+    if (nargs != 2 || PyErr_Occurred())
+        return misused("below_score(score: float, or_equal: bool)");
     return PyLong_FromSize_t(rank_of(&table->order, position_of(table, &bound)));
 }
 
 static PyObject *below_member(Members *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    if (nargs != 2 || !PyBytes_Check(args[0])) {
-        PyErr_SetString(PyExc_TypeError, "below_member(member: bytes, or_equal: bool)");
-        return NULL;
-    }
+    if (nargs != 2 || !PyBytes_Check(args[0]))
+        return misused("below_member(member: bytes, or_equal: bool)");
     Text member = {PyBytes_AS_STRING(args[0]), (size_t)PyBytes_GET_SIZE(args[0])};
     double score = table->order.count ? CHUNKS(&table->order)[0].last.score : 0;
     return PyLong_FromSize_t(rank_of(&table->order, position_of(table, &(Bound){score, member, args[1] == Py_True})));

@@ -36,7 +36,7 @@ PyObject *crc64(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssiz
                 steps[bit / 8][byte] = crc = crc >> 1 ^ (crc & 1 ? 0x95AC9329AC4BC9B5 : 0); /* reflected polynomial */
         }
     if (count != 2)
-        return PyErr_Format(PyExc_TypeError, "crc64(data: bytes, crc: int)");
+        return misused("crc64(data: bytes, crc: int)");
     Py_buffer data;
     uint64_t crc = PyLong_AsUnsignedLongLongMask(arguments[1]);
     if (PyErr_Occurred() || PyObject_GetBuffer(arguments[0], &data, PyBUF_SIMPLE) < 0)
@@ -287,7 +287,7 @@ PyObject *read_keys(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_
     Py_ssize_t position, most;
     Limits limits[CONTENTS], *l = limits;
     if (count < 4 || count > 5 || !PyBytes_Check(arguments[0]))
-        return PyErr_Format(PyExc_TypeError, "read_keys(data: bytes, position, most, limits: tuple | None, uses=None)");
+        return misused("read_keys(data: bytes, position, most, limits: tuple | None, uses=None)");
     PyObject *uses = count == 5 && PyList_Check(arguments[4]) ? arguments[4] : NULL;
     position = PyLong_AsSsize_t(arguments[1]);
     most = PyLong_AsSsize_t(arguments[2]);

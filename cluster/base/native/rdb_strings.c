@@ -78,10 +78,8 @@ static int append_text(Output *out, PyObject *text, int compresses)
 
 PyObject *encode_strings(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    if (count != 2) {
-        PyErr_SetString(PyExc_TypeError, "encode_strings(texts: Iterable[bytes], compresses: bool)");
-        return NULL;
-    }
+    if (count != 2)
+        return misused("encode_strings(texts: Iterable[bytes], compresses: bool)");
     int compresses = PyObject_IsTrue(arguments[1]);
     PyObject *texts = compresses < 0 ? NULL : PySequence_Fast(arguments[0], "texts must be iterable");
     if (!texts)
@@ -97,10 +95,8 @@ PyObject *encode_strings(PyObject *Py_UNUSED(module), PyObject *const *arguments
 
 PyObject *encode_members(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
-    if (count != 3 || !PyDict_CheckExact(arguments[0])) {
-        PyErr_SetString(PyExc_TypeError, "encode_members(members: dict, longest: int, compresses: bool)");
-        return NULL;
-    }
+    if (count != 3 || !PyDict_CheckExact(arguments[0]))
+        return misused("encode_members(members: dict, longest: int, compresses: bool)");
     Py_ssize_t position = 0;
     long long longest = PyLong_AsLongLong(arguments[1]);
     int compresses = PyObject_IsTrue(arguments[2]);

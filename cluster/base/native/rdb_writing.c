@@ -164,7 +164,7 @@ PyObject *encode_table(PyObject *table, Py_ssize_t position, size_t enough, Writ
 PyObject *encode_entries(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 5 || !PyDict_CheckExact(arguments[0]) || !PyDict_CheckExact(arguments[2]))
-        return PyErr_Format(PyExc_TypeError, "encode_entries(table: dict, position, expires: dict, enough, compresses)");
+        return misused("encode_entries(table: dict, position, expires: dict, enough, compresses)");
     Py_ssize_t position = PyLong_AsSsize_t(arguments[1]);
     const Context context = {arguments[2], PyLong_AsSize_t(arguments[3]), PyObject_IsTrue(arguments[4])};
     return PyErr_Occurred() ? NULL : encode_table(arguments[0], position, context.enough, write_entry, &context);

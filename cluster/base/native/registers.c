@@ -65,7 +65,7 @@ PyObject *raise_sparse(PyObject *module, PyObject *const *args, Py_ssize_t nargs
 {
     long index, rank, first = 0, length = 0;
     if (nargs != 4 || !PyByteArray_Check(args[0]) || (index = PyLong_AsLong(args[1])) < 0 || (rank = PyLong_AsLong(args[2])) < 0)
-        return PyErr_Format(PyExc_TypeError, "raise_sparse() takes a bytearray, an index, a rank and a size");
+        return misused("raise_sparse() takes a bytearray, an index, a rank and a size");
     Py_ssize_t most_bytes = PyNumber_AsSsize_t(args[3], NULL);
     if (PyErr_Occurred())
         return NULL;
@@ -99,7 +99,7 @@ PyObject *merge_registers(PyObject *module, PyObject *const *args, Py_ssize_t na
     const char *content;
     size_t size;
     if (nargs != 2 || !ARE_REGISTERS(args[0]) || read_buffer(args[1], &content, &size) < 0)
-        return PyErr_Format(PyExc_TypeError, "merge_registers() takes registers and a string");
+        return misused("merge_registers() takes registers and a string");
     uint8_t ranks[REGISTERS] = {0};
     int is_dense = size == HEADER_BYTES + REGISTERS * 6 / 8 && content[4] == 0;
     long index = 0;
@@ -129,7 +129,7 @@ PyObject *merge_registers(PyObject *module, PyObject *const *args, Py_ssize_t na
 PyObject *pack_registers(PyObject *module, PyObject *registers)
 {
     if (!ARE_REGISTERS(registers))
-        return PyErr_Format(PyExc_TypeError, "pack_registers() takes registers");
+        return misused("pack_registers() takes registers");
     uint8_t packed[REGISTERS * 6 / 8];
     const uint8_t *at = (const uint8_t *)PyBytes_AS_STRING(registers);
     for (size_t place = 0; place < sizeof packed; place += 3, at += 4) {
@@ -152,7 +152,7 @@ static PyObject *counts_as_list(const uint16_t counts[64])
 PyObject *count_ranks(PyObject *module, PyObject *registers)
 {
     if (!ARE_REGISTERS(registers))
-        return PyErr_Format(PyExc_TypeError, "count_ranks() takes registers");
+        return misused("count_ranks() takes registers");
     uint16_t counts[64] = {REGISTERS}, lanes[8][64] = {{0}}; /* Separate lanes avoid data dependencies. */
     for (const char *at = PyBytes_AS_STRING(registers), *end = at + REGISTERS; at < end; at += 8)
         if (memcmp(at, "\0\0\0\0\0\0\0", 8))

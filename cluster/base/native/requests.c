@@ -73,16 +73,12 @@ static inline PyObject **place_of_name(const char *name, long length)
 
 PyObject *share_names(PyObject *module, PyObject *shared)
 {
-    if (!PyList_Check(shared)) {
-        PyErr_SetString(PyExc_TypeError, "share_names() takes a list");
-        return NULL;
-    }
+    if (!PyList_Check(shared))
+        return misused("share_names() takes a list");
     for (Py_ssize_t index = 0; index < PyList_GET_SIZE(shared); index++) {
         PyObject *name = PyList_GET_ITEM(shared, index);
-        if (!PyBytes_Check(name) || PyObject_Hash(name) == -1) {
-            PyErr_SetString(PyExc_TypeError, "share_names() takes names in bytes");
-            return NULL;
-        }
+        if (!PyBytes_Check(name) || PyObject_Hash(name) == -1)
+            return misused("share_names() takes names in bytes");
         PyObject **place = place_of_name(PyBytes_AS_STRING(name), (long)PyBytes_GET_SIZE(name)), *before = *place;
         *place = Py_NewRef(name);
         Py_XDECREF(before);
@@ -145,10 +141,8 @@ stop:
 PyObject *scan(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
     if (nargs < 2 || nargs > 3 || !PyBytes_Check(args[0]) || !PyList_Check(args[1])
-        || (nargs == 3 && args[2] != Py_None && !PyList_Check(args[2]))) {
-        PyErr_SetString(PyExc_TypeError, "scan(data: bytes, requests: list, ends: list | None = None)");
-        return NULL;
-    }
+        || (nargs == 3 && args[2] != Py_None && !PyList_Check(args[2])))
+        return misused("scan(data: bytes, requests: list, ends: list | None = None)");
     PyObject *requests = args[1];
     PyObject *ends = nargs == 3 && args[2] != Py_None ? args[2] : NULL;
     const char *start = PyBytes_AS_STRING(args[0]);
@@ -273,7 +267,7 @@ PyObject *encode_writes(PyObject *module, PyObject *const *args, Py_ssize_t narg
 {
     static const char MULTI[] = "*1\r\n$5\r\nMULTI\r\n", EXEC[] = "*1\r\n$4\r\nEXEC\r\n";
     if (nargs != 2 || !PyList_Check(args[0]) || !PyBool_Check(args[1]))
-        return PyErr_Format(PyExc_TypeError, "encode_writes(writes: list[tuple[int, list[bytes]]], is_unit: bool)");
+        return misused("encode_writes(writes: list[tuple[int, list[bytes]]], is_unit: bool)");
     PyObject **writes = PySequence_Fast_ITEMS(args[0]);
     Py_ssize_t count = PyList_GET_SIZE(args[0]);
     int is_transaction = args[1] == Py_True && count > 1;
@@ -344,10 +338,8 @@ static PyObject *packed_bulk_strings(PyObject *elements, Py_ssize_t first, Py_ss
 
 PyObject *bulk_strings(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
-    if (nargs != 4 || !(PyBytes_Check(args[0]) || PyList_Check(args[0]))) {
-        PyErr_SetString(PyExc_TypeError, "bulk_strings(elements: bytes | list[bytes], first: int, stop: int, total: int)");
-        return NULL;
-    }
+    if (nargs != 4 || !(PyBytes_Check(args[0]) || PyList_Check(args[0])))
+        return misused("bulk_strings(elements: bytes | list[bytes], first: int, stop: int, total: int)");
     Py_ssize_t first = PyLong_AsSsize_t(args[1]), stop = PyLong_AsSsize_t(args[2]), total = PyLong_AsSsize_t(args[3]);
     if (PyErr_Occurred())
         return NULL;
@@ -435,9 +427,7 @@ unsigned slot_of(const char *key, size_t size)
 
 PyObject *key_slot(PyObject *module, PyObject *key)
 {
-    if (!PyBytes_Check(key)) {
-        PyErr_SetString(PyExc_TypeError, "key_slot() takes bytes");
-        return NULL;
-    }
+    if (!PyBytes_Check(key))
+        return misused("key_slot() takes bytes");
     return PyLong_FromLong(slot_of(PyBytes_AS_STRING(key), (size_t)PyBytes_GET_SIZE(key)));
 }

@@ -96,7 +96,7 @@ static PyObject *results_above(lua_State *L, int top)
 PyObject *run_script(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
     if (nargs != 4 || !PyList_Check(args[3]) || PyList_GET_SIZE(args[3]) > INT_MAX)
-        return PyErr_Format(PyExc_TypeError, "run_script(address, number, key_count: int, arguments: list[bytes])");
+        return misused("run_script(address, number, key_count: int, arguments: list[bytes])");
     lua_State *L = (lua_State *)(uintptr_t)PyFloat_AsDouble(args[0]);
     long key_count = PyLong_AsLong(args[2]);
     struct request request = {
@@ -108,7 +108,7 @@ PyObject *run_script(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
         return PyErr_Format(PyExc_ValueError, "run_script() got more keys than arguments");
     for (int index = 0; index < request.count; index++) {
         if (!PyBytes_Check(request.arguments[index]))
-            return PyErr_Format(PyExc_TypeError, "run_script() takes arguments in bytes");
+            return misused("run_script() takes arguments in bytes");
         request.size += STRING_BYTES + (size_t)PyBytes_GET_SIZE(request.arguments[index]);
     }
     int top = lua.gettop(L);

@@ -34,10 +34,8 @@ static PyObject *failure(void)
 PyObject *receive(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
     static char buffer[BUFFER_BYTES];
-    if (nargs != 2) {
-        PyErr_SetString(PyExc_TypeError, "receive(fd: int, size: int)");
-        return NULL;
-    }
+    if (nargs != 2)
+        return misused("receive(fd: int, size: int)");
     int fd = (int)PyLong_AsLong(args[0]);
     Py_ssize_t size = PyLong_AsSsize_t(args[1]), received;
     if (PyErr_Occurred())
@@ -66,10 +64,8 @@ PyObject *receive(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 PyObject *send_reply(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
     if (nargs != 2 || !PyList_CheckExact(args[1]) || PyList_GET_SIZE(args[1]) != 1
-        || !PyBytes_Check(PyList_GET_ITEM(args[1], 0))) {
-        PyErr_SetString(PyExc_TypeError, "send_reply(fd: int, replies: list[bytes]), with one reply");
-        return NULL;
-    }
+        || !PyBytes_Check(PyList_GET_ITEM(args[1], 0)))
+        return misused("send_reply(fd: int, replies: list[bytes]), with one reply");
     int fd = (int)PyLong_AsLong(args[0]);
     if (fd == -1 && PyErr_Occurred())
         return NULL;
@@ -92,10 +88,8 @@ PyObject *send_reply(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 PyObject *ready_sockets(PyObject *module, PyObject *const *args, Py_ssize_t nargs)
 {
     struct epoll_event events[EVENTS_MAX];
-    if (nargs != 3) {
-        PyErr_SetString(PyExc_TypeError, "ready_sockets(epoll: select.epoll, timeout_s: float, limit: int)");
-        return NULL;
-    }
+    if (nargs != 3)
+        return misused("ready_sockets(epoll: select.epoll, timeout_s: float, limit: int)");
     int fd = PyObject_AsFileDescriptor(args[0]);
     double timeout_s = PyFloat_AsDouble(args[1]);
     long limit = PyLong_AsLong(args[2]);

@@ -171,10 +171,8 @@ static int row_at(const Node *node, PyObject *position, Row *row)
 static PyObject *span(Node *node, PyObject *const *arguments, Py_ssize_t count)
 {
     Id start, end;
-    if (count != 4) {
-        PyErr_SetString(PyExc_TypeError, "span(start: int, end: int, most: int, backwards: bool)");
-        return NULL;
-    }
+    if (count != 4)
+        return misused("span(start: int, end: int, most: int, backwards: bool)");
     Py_ssize_t most = PyLong_AsSsize_t(arguments[2]);
     int backwards = PyObject_IsTrue(arguments[3]);
     if (PyErr_Occurred() || !read_id(arguments[0], &start) || !read_id(arguments[1], &end))
@@ -253,10 +251,8 @@ static int add_bulk(void *out, const Entry *entry)
 /* Encode entries for a client: for each an array of its id, and an array of its fields and values. */
 static PyObject *encode(Node *node, PyObject *positions)
 {
-    if (!PyList_CheckExact(positions)) {
-        PyErr_SetString(PyExc_TypeError, "encode(positions: list)");
-        return NULL;
-    }
+    if (!PyList_CheckExact(positions))
+        return misused("encode(positions: list)");
     Py_ssize_t count = PyList_GET_SIZE(positions);
     PyObject *replies = PyList_New(count);
     Output out;
@@ -374,10 +370,8 @@ static int write_row(const Node *node, Output *out, Id id, PyObject *pairs, int 
 static PyObject *append(Node *node, PyObject *const *arguments, Py_ssize_t count)
 {
     Id id;
-    if (count != 4 || !PyList_CheckExact(arguments[1]) || PyList_GET_SIZE(arguments[1]) % 2) {
-        PyErr_SetString(PyExc_TypeError, "append(entry_id: int, pairs: list, node_bytes: int, node_entries: int)");
-        return NULL;
-    }
+    if (count != 4 || !PyList_CheckExact(arguments[1]) || PyList_GET_SIZE(arguments[1]) % 2)
+        return misused("append(entry_id: int, pairs: list, node_bytes: int, node_entries: int)");
     PyObject *pairs = arguments[1];
     Py_ssize_t node_bytes = PyLong_AsSsize_t(arguments[2]), node_entries = PyLong_AsSsize_t(arguments[3]);
     size_t added;
@@ -411,10 +405,8 @@ static PyObject *append(Node *node, PyObject *const *arguments, Py_ssize_t count
 
 static PyObject *delete(Node *node, PyObject *positions)
 {
-    if (!PyList_CheckExact(positions)) {
-        PyErr_SetString(PyExc_TypeError, "delete(positions: list)");
-        return NULL;
-    }
+    if (!PyList_CheckExact(positions))
+        return misused("delete(positions: list)");
     for (Py_ssize_t index = 0; index < PyList_GET_SIZE(positions); index++) {
         PyObject *position = PyList_GET_ITEM(positions, index);
         Row row;
@@ -582,10 +574,8 @@ static PyObject *radix_nodes(PyObject *Py_UNUSED(type), PyObject *nodes)
     int open_forks[ID_BYTES + 2] = {-1}, top = 0; /* They ascend. */
     for (Py_ssize_t index = 0; index < length; index++) {
         PyObject *node = PyList_GET_ITEM(nodes, index), *next = index + 1 < length ? PyList_GET_ITEM(nodes, index + 1) : NULL;
-        if (!Py_IS_TYPE(node, &NodeType) || (next && !Py_IS_TYPE(next, &NodeType))) {
-            PyErr_SetString(PyExc_TypeError, "radix_nodes(nodes: list[StreamNode])");
-            return NULL;
-        }
+        if (!Py_IS_TYPE(node, &NodeType) || (next && !Py_IS_TYPE(next, &NodeType)))
+            return misused("radix_nodes(nodes: list[StreamNode])");
         int fork = next ? fork_of(((Node *)node)->master, ((Node *)next)->master) : -1, below = ID_BYTES;
         for (; open_forks[top] > fork; below = open_forks[top--])
             count += below - open_forks[top] > 1;

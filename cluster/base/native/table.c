@@ -861,24 +861,21 @@ static PyObject *set_hash_fields(Table *table, PyObject *const *args, Py_ssize_t
 {
     if (nargs == 3 && PyList_Check(args[1]) && PyList_GET_SIZE(args[1]) % 2 == 0)
         return add_words(table, args, FIELDS_OF_HASH, args[2]);
-    PyErr_SetString(PyExc_TypeError, "set_fields(key: bytes, words: list, settings: Settings)");
-    return NULL;
+    return misused("set_fields(key: bytes, words: list, settings: Settings)");
 }
 
 static PyObject *add_set_members(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     if (nargs == 3)
         return add_words(table, args, MEMBERS_OF_SET, args[2]);
-    PyErr_SetString(PyExc_TypeError, "add_members(key: bytes, words: list, settings: Settings)");
-    return NULL;
+    return misused("add_members(key: bytes, words: list, settings: Settings)");
 }
 
 static PyObject *push(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     if (nargs == 4)
         return add_words(table, args, args[2] == Py_True ? TO_FRONT : TO_BACK, args[3]);
-    PyErr_SetString(PyExc_TypeError, "push(key: bytes, words: list, at_front: bool, limit: int)");
-    return NULL;
+    return misused("push(key: bytes, words: list, at_front: bool, limit: int)");
 }
 
 static PyObject *insert(Table *table, PyObject *const *args, Py_ssize_t nargs)
@@ -932,10 +929,8 @@ static PyObject *remove_words(Table *table, PyObject *const *args, Py_ssize_t na
 {
     Py_ssize_t count, size;
     PyObject *const *words = nargs == 3 ? words_of(args, &count, &size) : NULL, *other;
-    if (!words) {
-        PyErr_SetString(PyExc_TypeError, "remove_members(key: bytes, words: list, kind: int)");
-        return NULL;
-    }
+    if (!words)
+        return misused("remove_members(key: bytes, words: list, kind: int)");
     Pack pack;
     Item **at = find(table, args[0]);
     if (!open_value(table, args[0], at ? *at : NULL, (int)PyLong_AsLong(args[2]), &pack, &other))
@@ -1168,10 +1163,8 @@ static int copy_entry(const Table *table, const Item *entry, PyObject *values, P
 static PyObject *part(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     size_t place = nargs == 2 ? PyLong_AsSize_t(args[0]) : 0, count = nargs == 2 ? PyLong_AsSize_t(args[1]) : 0;
-    if (nargs != 2 || PyErr_Occurred()) {
-        PyErr_SetString(PyExc_TypeError, "part(first: int, count: int)");
-        return NULL;
-    }
+    if (nargs != 2 || PyErr_Occurred())
+        return misused("part(first: int, count: int)");
     PyObject *values = PyDict_New(), *expiries = PyDict_New();
     int is_complete = values && expiries;
     for (; is_complete && count && place < table->index.count; count--, place++)
@@ -1277,8 +1270,7 @@ static PyObject *expired_among(Table *table, PyObject *keys)
 {
     if (PyList_Check(keys))
         return select_keys(table, keys, NULL, 0);
-    PyErr_SetString(PyExc_TypeError, "expired_among(keys: list[bytes])");
-    return NULL;
+    return misused("expired_among(keys: list[bytes])");
 }
 
 static PyObject *keys_with(Table *table, PyObject *args)
@@ -1405,10 +1397,8 @@ static PyObject *slots_part(Table *table, PyObject *args)
 
 static PyObject *slot_keys(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    if (nargs != 2) {
-        PyErr_SetString(PyExc_TypeError, "slot_keys(slot: int, count: int)");
-        return NULL;
-    }
+    if (nargs != 2)
+        return misused("slot_keys(slot: int, count: int)");
     int slot = read_slot(table, args[0]);
     Py_ssize_t count = slot >= 0 ? PyLong_AsSsize_t(args[1]) : 0;
     if (slot < 0 || (count == -1 && PyErr_Occurred()))
@@ -1448,10 +1438,8 @@ static PyObject *count_by_slot(Table *table, PyObject *is_on)
 
 static PyObject *slot_expiring(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
-    if (nargs != 2) {
-        PyErr_SetString(PyExc_TypeError, "slot_expiring(slot: int, may_walk: bool)");
-        return NULL;
-    }
+    if (nargs != 2)
+        return misused("slot_expiring(slot: int, may_walk: bool)");
     int slot = read_slot(table, args[0]);
     if (slot < 0)
         return NULL;
@@ -1488,20 +1476,16 @@ static PyObject *large_keys(Table *table, PyObject *limit)
 static PyObject *look_ahead_requests(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     Py_ssize_t first = nargs == 2 ? PyLong_AsSsize_t(args[1]) : -1;
-    if (first < 0 || !PyList_Check(args[0])) {
-        PyErr_SetString(PyExc_TypeError, "look_ahead(requests: list, first: int)");
-        return NULL;
-    }
+    if (first < 0 || !PyList_Check(args[0]))
+        return misused("look_ahead(requests: list, first: int)");
     return PyLong_FromSsize_t(load_for_requests(&table->index, args[0], first, 1));
 }
 
 static PyObject *look_ahead_keys(Table *table, PyObject *const *args, Py_ssize_t nargs)
 {
     Py_ssize_t at = nargs == 3 ? PyLong_AsSsize_t(args[1]) : -1, step = nargs == 3 ? PyLong_AsSsize_t(args[2]) : 0;
-    if (at < 0 || step < 1 || !PyList_Check(args[0])) {
-        PyErr_SetString(PyExc_TypeError, "look_ahead_in(request: list, first: int, step: int)");
-        return NULL;
-    }
+    if (at < 0 || step < 1 || !PyList_Check(args[0]))
+        return misused("look_ahead_in(request: list, first: int, step: int)");
     PyObject *keys[AT_ONCE];
     int count = 0;
     for (; at < PyList_GET_SIZE(args[0]) && count < AT_ONCE; at += step)
