@@ -15,8 +15,12 @@ from cluster.simulation.application.packages import dependency_at
 
 _CLIENTS: Final = frozenset({"redis", "valkey", "coredis", "rediscluster", "aioredis"})
 _NOT_THE_APPLICATION: Final = sys.stdlib_module_names | _CLIENTS | {"cluster", "hashslot"}
-_STACK_BOTTOMS: Final = ("asyncio.events", "cluster.simulation.testing.stage")
-"""The frames beyond these modules have started the event loop or the test, and say nothing about a request."""
+_STACK_BOTTOMS: Final = (
+    "asyncio.events",
+    "cluster.simulation.application.instance",
+    "cluster.simulation.testing.stage",
+)
+"""The frames beyond these modules have started the loop, the instance or the test, and say nothing about a request."""
 _SITES_MAX: Final = 3
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import bdb
 import inspect
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Callable
+from typing import Any
 
 from cluster.simulation.application import code_locations
 from cluster.simulation.application.clients import executors_of
@@ -23,8 +24,9 @@ class AppInstance(ApplicationHost):
     def __init__(self, run: Run, network: Network, name: str, number: int, main: Callable[[], object]) -> None:
         super().__init__(run, network, name, number)
         self._main = main
-        self.on_result: Callable[[object], None] = lambda _result: None
-        """Called in the instance's thread with each yielded value, and with a returned value that is not None."""
+        self.on_yield: Callable[[object], None] = lambda _value: None
+        self.on_return: Callable[[object], None] = lambda _value: None
+        """Called in the instance's thread with each value that ``main`` yields, and with one it returns, if any."""
         self.on_finish: Callable[[], None] = lambda: None
         """Called when ``main`` has returned or raised."""
         self.has_finished = False
@@ -69,33 +71,28 @@ class AppInstance(ApplicationHost):
 
     def _run_main(self) -> None:
         result = self._main()
-        if inspect.isasyncgen(result):
-            asyncio.run(self._report_all(result))
-        elif inspect.isawaitable(result):
-            asyncio.run(self._report_awaited(result))
-        elif inspect.isgenerator(result):
+        if inspect.isasyncgen(result) or inspect.isawaitable(result):
+            asyncio.run(self._run_async(result))
+            return
+        if inspect.isgenerator(result):
             try:
                 while True:
-                    self._report(next(result))
+                    self._report(self.on_yield, next(result))
             except StopIteration as end:
-                self._report_returned(end.value)
-        else:
-            self._report_returned(result)
-
-    async def _report_all(self, results: AsyncIterator[object]) -> None:
-        async for result in results:
-            self._report(result)
-
-    async def _report_awaited(self, result: Awaitable[object]) -> None:
-        self._report_returned(await result)
-
-    def _report_returned(self, result: object) -> None:
+                result = end.value
         if result is not None:
-            self._report(result)
+            self._report(self.on_return, result)
 
-    def _report(self, result: object) -> None:
+    async def _run_async(self, main: Any) -> None:
+        if inspect.isasyncgen(main):
+            async for value in main:
+                self._report(self.on_yield, value)
+        elif (result := await main) is not None:
+            self._report(self.on_return, result)
+
+    def _report(self, listener: Callable[[object], None], value: object) -> None:
         if not self._run.is_ending and self.is_running:
-            self.on_result(result)
+            listener(value)
 
     def _clean_up(self) -> None:
         process = self.process

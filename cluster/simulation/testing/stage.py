@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import inspect
 import os
 import re
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from types import TracebackType
 from typing import Any, Final, TypeAlias
 
@@ -195,13 +194,16 @@ class Stage:
     def _add(
         self, main: Callable[[], object], count: int, allowed: Allowed, *, is_worker: bool = False
     ) -> tuple[list[AppInstance], list[Any]]:
+        """Start instances. Return them and their results: a yielded value is one, and a returned list has several."""
         if self._hosting is None or self.world.scheduler.is_running:
             raise RuntimeError("only the test itself can start instances, and only with the world of its current run")
         results: list[Any] = []
-        instances = [_instance_of(self._hosting, main, results) for _ in range(count)]
+        instances = [self._hosting.add(main) for _ in range(count)]
         self._wanted += instances
         self._allowed |= dict.fromkeys(instances, allowed)
         for number, instance in enumerate(instances):
+            instance.on_yield = results.append
+            instance.on_return = lambda value: results.extend(value if isinstance(value, list) else [value])
             self.endings.watch(instance, main, is_worker=is_worker)
             instance.on_uncaught = functools.partial(self._note_uncaught, instance)
             if self._is_staggered and number and not is_worker:
@@ -250,26 +252,6 @@ def _is_allowed(failure: BaseException | None, allowed: Allowed) -> bool:
 def _with_origin(failure: BaseException, place: str, at_ms: int) -> BaseException:
     failure.add_note(f"Raised in the instance {place}, at {(at_ms - EPOCH_MS) / 1000:.3f} s.")
     return failure.with_traceback(_without_simulator(failure.__traceback__))
-
-
-def _instance_of(hosts: Hosting, main: Callable[[], object], results: list[Any]) -> AppInstance:
-    """Add an instance. A yielded value is one result, and a returned list has several."""
-
-    def add_returned(value: object) -> None:
-        results.extend(value if isinstance(value, list) else [] if value is None else [value])
-
-    def yield_all(generator: Generator[object, Any, object]) -> Iterator[object]:
-        add_returned((yield from generator))
-
-    def program() -> object:
-        result = main()
-        instance.on_result = (
-            results.append if inspect.isgenerator(result) or inspect.isasyncgen(result) else add_returned
-        )
-        return yield_all(result) if inspect.isgenerator(result) else result
-
-    instance = hosts.add(program)
-    return instance
 
 
 def _without_simulator(traceback: TracebackType | None) -> TracebackType | None:

@@ -21,7 +21,7 @@ class Stage:
 
     def start(self, main: Callable[[], object]) -> Any:
         instance = self.hosts.add(main)
-        instance.on_result = self.results.append
+        instance.on_yield = instance.on_return = self.results.append
         instance.start()
         return instance
 
