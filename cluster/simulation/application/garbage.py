@@ -19,27 +19,24 @@ _RUNS_PER_FULL_COLLECTION: Final = 10
 _RUNS: Final = itertools.count(1)
 
 
-class Collector:
-    """A context in which Python starts no collection."""
-
-    def __init__(self, run: Run) -> None:
-        self._run = run
-
-    def __enter__(self) -> Collector:
-        self._was_enabled = gc.isenabled()
-        gc.disable()
-        self._statistics = gc.get_stats()
-        self._run.scheduler.after(PERIOD_MS, self._collect_again)
-        return self
-
-    def __exit__(self, *_failure: object) -> None:
-        if self._was_enabled:
+@contextlib.contextmanager
+def manual_collection() -> Iterator[None]:
+    """Keep Python from starting a collection by itself."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
             gc.enable()
 
-    def _collect_again(self) -> None:
-        if not self._run.is_ending:
-            gc.collect()
-            self._run.scheduler.after(PERIOD_MS, self._collect_again)
+
+class Collector:
+    """The collections of one run. Make it within :func:`manual_collection`."""
+
+    def __init__(self, run: Run) -> None:
+        self._statistics = gc.get_stats()
+        run.every(PERIOD_MS, gc.collect)
 
     def collect_the_rest(self) -> None:
         """Finalize the garbage of the run. Without a collection meanwhile, all of it is in the youngest generation."""

@@ -92,12 +92,7 @@ class RealSockets:
     def __init__(self, run: Run) -> None:
         self._run = run
         self._known = _open_sockets()
-        run.scheduler.after(POLL_MS, self._check_periodically)
-
-    def _check_periodically(self) -> None:
-        if not self._run.is_ending:
-            self.check()
-            self._run.scheduler.after(POLL_MS, self._check_periodically)
+        run.every(POLL_MS, self.check)
 
     def check(self) -> None:
         """Fail the run if the real process has a new internet socket that Python has not opened."""

@@ -36,7 +36,7 @@ from cluster.simulation.application import (
     threads,
     tls,
 )
-from cluster.simulation.application.garbage import Collector, silence
+from cluster.simulation.application.garbage import Collector, manual_collection, silence
 from cluster.simulation.application.instance import AppInstance
 from cluster.simulation.application.isolation import Isolation, with_process_setup
 from cluster.simulation.application.names import Patcher
@@ -110,12 +110,13 @@ def hosting(
     real_sockets = guards.RealSockets(run)
     with (
         run.services.cleanup,
-        Collector(run) as collector,
+        manual_collection(),
         _PATCHER,
         randomness.fresh_uuids(),
         loops.without_present_loop(),
         thread,
     ):
+        collector = Collector(run)
         if isolated is not None:
             run.isolation = Isolation(isolated)
             run.isolation.fork(hosts.test)

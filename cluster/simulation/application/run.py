@@ -55,6 +55,16 @@ class Run:
         self.failure = self.failure or failure
         self.scheduler.fail(failure)
 
+    def every(self, period_ms: int, action: Callable[[], object]) -> None:
+        """Call ``action`` after each period, until the run ends."""
+
+        def repeat() -> None:
+            if not self.is_ending:
+                action()
+                self.scheduler.after(period_ms, repeat)
+
+        self.scheduler.after(period_ms, repeat)
+
     def switch_to(self, process: ApplicationProcess | None) -> None:
         """Put the random state and the module state of a process in place. None stands for the real process."""
         if process is not self._random_owner:

@@ -16,6 +16,7 @@ import unittest
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from cluster.simulation.application.garbage import manual_collection
 from cluster.simulation.recording.anomalies import races
 from cluster.simulation.recording.recorder import Recording
 from cluster.simulation.testing import diagnoses
@@ -286,12 +287,9 @@ def _end_of(run: Run) -> str:
 @contextlib.contextmanager
 def _own_collections() -> Iterator[None]:
     """Let the garbage collector work only between runs, and only on the objects that the runs have made."""
-    was_enabled = gc.isenabled()
-    gc.disable()
-    gc.freeze()
-    try:
-        yield
-    finally:
-        gc.unfreeze()
-        if was_enabled:
-            gc.enable()
+    with manual_collection():
+        gc.freeze()
+        try:
+            yield
+        finally:
+            gc.unfreeze()
