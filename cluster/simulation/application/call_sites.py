@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
+import itertools
 import linecache
 import os
 import sys
-from collections.abc import Iterator
+import traceback
 from types import FrameType
 from typing import Final, NamedTuple
 
@@ -55,16 +55,10 @@ def current_sites() -> tuple[CallSite, ...]:
 
     Async clients send from helper tasks, whose stacks lack the caller, so a task continues with the lines that made it.
     """
-    sites = list(_sites_on_stack())
+    stack = traceback.walk_stack(sys._getframe())
+    inner = itertools.takewhile(lambda entry: entry[0].f_globals.get("__name__") not in _STACK_BOTTOMS, stack)
+    sites = [site for frame, line in inner if (site := site_of(frame, line))]
     if (loop := asyncio._get_running_loop()) is not None and all(site.is_installed for site in sites):
         sites += getattr(asyncio.current_task(loop), "call_sites", ())
     own = [site for site in sites if not site.is_installed][:_SITES_MAX]
     return tuple(dict.fromkeys([*own, *sites[:1]] if own else sites[:_SITES_MAX]))
-
-
-def _sites_on_stack() -> Iterator[CallSite]:
-    frame = inspect.currentframe()
-    while frame is not None and frame.f_globals.get("__name__") not in _STACK_BOTTOMS:
-        if (site := site_of(frame, frame.f_lineno)) is not None:
-            yield site
-        frame = frame.f_back

@@ -7,7 +7,6 @@ a socket or start a process or thread. C code raises no audit event, so where se
 
 from __future__ import annotations
 
-import _socket
 import contextlib
 import functools
 import os
@@ -22,6 +21,7 @@ from cluster.simulation.application.names import Patch, Patches, around, instead
 from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.application.run import Run
 from cluster.simulation.application.scheduling import ApplicationThread, call_unpatched, caller
+from cluster.simulation.application.services import borrowed_socket
 
 POLL_MS: Final = 1000
 """The virtual time between two checks for real sockets."""
@@ -98,8 +98,8 @@ class RealSockets:
         """Fail the run if the real process has a new internet socket that Python has not opened."""
         before, self._known = self._known, _open_sockets()
         for fd, inode in sorted(self._known - before):
-            peer, services = call_unpatched(_internet_peer, fd), self._run.services
-            if services.addresses and (services.has_socket(fd) or call_unpatched(_internet_peer, fd) == _NO_PEER):
+            peer, services = _internet_peer(fd), self._run.services
+            if services.addresses and (services.has_socket(fd) or _internet_peer(fd) == _NO_PEER):
                 continue  # A connection to a service loses its peer address when it ends.
             if peer and not _is_of_real_thread(fd) and (fd, inode) in _open_sockets():  # Its thread may have closed it.
                 text = f"a library in C or Rust has opened a real socket to {peer}, which cannot be simulated"
@@ -122,16 +122,12 @@ def _open_sockets() -> set[tuple[int, int]]:
 
 def _internet_peer(fd: int) -> str:
     """Return the other end of an internet socket, or nothing for other sockets."""
-    try:
-        sock = _socket.socket(fileno=fd)
-    except OSError:
-        return ""
-    try:
-        return "{}:{}".format(*sock.getpeername()) if sock.family in (socket.AF_INET, socket.AF_INET6) else ""
-    except OSError:
-        return _NO_PEER
-    finally:
-        sock.detach()
+    with contextlib.suppress(OSError), borrowed_socket(fd) as sock:
+        if sock.family in (socket.AF_INET, socket.AF_INET6):
+            with contextlib.suppress(OSError):
+                return "{}:{}".format(*sock.getpeername())
+            return _NO_PEER
+    return ""
 
 
 def _refused(action: str) -> Patch:

@@ -65,17 +65,15 @@ class Hosting:
         """The machine of the calling thread."""
         self.instances: list[AppInstance] = []
 
-    def add(self, main: Callable[[], object], name: str = "") -> AppInstance:
+    def add(self, main: Callable[[], object]) -> AppInstance:
         """Add a machine for a function, a coroutine function, or a generator function of either kind. Start nothing."""
-        count = len(self.instances)
-        if self._run.isolation is not None:
-            main = with_process_setup(main)
-        self.instances.append(
-            AppInstance(self._run, self._network, name or f"app{count}", self._first + 1 + count, main)
-        )
-        if self._run.isolation is not None:
-            self._run.isolation.fork(self.instances[-1])
-        return self.instances[-1]
+        count, isolation = len(self.instances), self._run.isolation
+        main = main if isolation is None else with_process_setup(main)
+        instance = AppInstance(self._run, self._network, f"app{count}", self._first + 1 + count, main)
+        self.instances.append(instance)
+        if isolation is not None:
+            isolation.fork(instance)
+        return instance
 
     def add_service(self, address: int | str) -> None:
         """Let the application reach a real port of localhost, or a real Unix socket."""
@@ -100,8 +98,7 @@ def hosting(
     The end of the block kills all instances. It raises a refusal, or a failure of the world during a wait of the
     calling thread, even if the block has caught that exception.
     """
-    run = Run(world.scheduler, local_ports)
-    run.is_server_name = is_server_name
+    run = Run(world.scheduler, local_ports, is_server_name)
     hosts = Hosting(world, run)
     process = hosts.test.process = hosts.test.new_process()
     thread = process.main = CallingThread(process)

@@ -9,6 +9,7 @@ release a plain lock that only another process holds, so that a test can talk to
 from __future__ import annotations
 
 import _thread
+import functools
 import queue
 import sys
 import threading
@@ -18,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from cluster.simulation.application import scheduling
-from cluster.simulation.application.names import Patch, Patches, around, instead
+from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.refusals import CannotSimulate
 from cluster.simulation.application.scheduling import ApplicationThread
 from cluster.simulation.system.descriptors import Descriptor
@@ -173,10 +174,6 @@ class _MethodOfLock:
         vars(condition)[self._name] = method
 
 
-def _of_lock(name: str) -> Patch:
-    return lambda default: _MethodOfLock(name, default)
-
-
 def _get(
     thread: ApplicationThread, items: queue.SimpleQueue[Any], block: bool = True, timeout: float | None = None
 ) -> Any:
@@ -210,7 +207,7 @@ PATCHES: Final[Patches] = {
     "_thread:RLock._release_save": instead(_release_all),
     "_thread:RLock._acquire_restore": instead(_acquire_all),
     **{
-        f"threading:Condition.{name}": _of_lock(name)
+        f"threading:Condition.{name}": functools.partial(_MethodOfLock, name)
         for name in ("acquire", "release", "_is_owned", "_release_save", "_acquire_restore")
     },
     "queue:SimpleQueue.get": instead(_get),

@@ -12,6 +12,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
+from unittest import mock
 
 from cluster.simulation.application.call_sites import current_sites
 from cluster.simulation.application.names import Patches, around, instead
@@ -146,18 +147,10 @@ def _closes(thread: SpawnedThread, coroutine: Any) -> bool:
     return True
 
 
-@contextlib.contextmanager
-def without_present_loop() -> Iterator[None]:
+def without_present_loop() -> contextlib.AbstractContextManager[object]:
     """Hide the loop that ``get_event_loop`` has for the calling thread, and forget the one that the run sets."""
     get_policy = getattr(asyncio.events, "_get_event_loop_policy", None) or asyncio.get_event_loop_policy
-    present = getattr(getattr(get_policy(), "_local", None), "__dict__", {})
-    before = dict(present)
-    present.clear()
-    try:
-        yield
-    finally:
-        present.clear()
-        present.update(before)
+    return mock.patch.dict(getattr(getattr(get_policy(), "_local", None), "__dict__", {}), clear=True)
 
 
 def _start(thread: ApplicationThread, real: Callable[..., None], loop: Any, *args: object, **options: object) -> None:

@@ -50,10 +50,11 @@ class Packages(NamedTuple):
         """Return whether an imported module belongs to the project, a known framework or a named package."""
         if self.is_shared(name) or is_standard(name):
             return False
-        if self._is_named(name) or _is_among(name, _FRAMEWORKS) or name.partition(".")[0] in self.applications:
+        package = name.partition(".")[0]
+        is_framework = package in _FRAMEWORKS or package.partition("_")[0] in _FRAMEWORKS
+        if self._is_named(name) or is_framework or package in self.applications:
             return True
-        space = globals_of(name)
-        path = _path_of(space)
+        path = _path_of(globals_of(name))
         return bool(path) and not dependency_at(path)
 
     def is_shared(self, name: str) -> bool:
@@ -145,11 +146,6 @@ def globals_of(name: str) -> dict[str, Any]:
 def is_standard(name: str) -> bool:
     """Return whether a module belongs to Python itself."""
     return name.partition(".")[0] in sys.stdlib_module_names or name.startswith(("_sysconfigdata", "__mp_main__"))
-
-
-def _is_among(name: str, packages: Collection[str]) -> bool:
-    package = name.partition(".")[0]
-    return package in packages or package.partition("_")[0] in packages
 
 
 def _is_native(name: str) -> bool:

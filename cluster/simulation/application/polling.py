@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import selectors
 from collections.abc import Callable, Iterable
-from typing import Any, Final, Self
+from typing import Any, Final
 
 from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.scheduling import ApplicationThread, caller
@@ -62,7 +63,7 @@ class Poll:
         return _wait(self._masks, None if timeout is None or timeout < 0 else timeout / 1000)
 
 
-class Epoll(Poll):
+class Epoll(Poll, contextlib.AbstractContextManager["Epoll"]):
     """The object of ``select.epoll``. It reports a descriptor as long as that is ready, and forgets a closed one."""
 
     def unregister(self, fd: Any) -> None:
@@ -78,9 +79,6 @@ class Epoll(Poll):
 
     def close(self) -> None:
         self._masks.clear()
-
-    def __enter__(self) -> Self:
-        return self
 
     def __exit__(self, *_failure: object) -> None:
         self.close()

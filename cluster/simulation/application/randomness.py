@@ -12,8 +12,9 @@ import socket
 import sys
 import traceback
 import uuid
-from collections.abc import Callable, Iterator
-from typing import Any, Final
+from collections.abc import Callable
+from typing import Any, Final, cast
+from unittest import mock
 
 from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.scheduling import ApplicationThread
@@ -22,15 +23,10 @@ _LAST_TIMES: Final = ("_last_timestamp", "_last_timestamp_v6", "_last_timestamp_
 """The globals with which ``uuid`` keeps its times from going back."""
 
 
-@contextlib.contextmanager
-def fresh_uuids() -> Iterator[None]:
+def fresh_uuids() -> contextlib.AbstractContextManager[object]:
     """Let ``uuid`` forget the times of the real process and of earlier runs."""
-    before = {name: value for name, value in vars(uuid).items() if name in _LAST_TIMES}
-    vars(uuid).update(dict.fromkeys(before))
-    try:
-        yield
-    finally:
-        vars(uuid).update(before)
+    cleared: dict[str, Any] = {name: None for name in _LAST_TIMES if hasattr(uuid, name)}
+    return cast(contextlib.AbstractContextManager[object], mock.patch.multiple(uuid, **cleared))
 
 
 def _entropy(thread: ApplicationThread) -> random.Random:

@@ -25,10 +25,12 @@ LocalPorts: TypeAlias = Mapping[int, Callable[[], tuple[str, int]]]
 class Run:
     """One run of an application."""
 
-    def __init__(self, scheduler: Scheduler, local_ports: LocalPorts) -> None:
+    def __init__(
+        self, scheduler: Scheduler, local_ports: LocalPorts, is_server_name: Callable[[str, int], bool]
+    ) -> None:
         self.scheduler = scheduler
         self.local_ports = local_ports
-        self.is_server_name: Callable[[str, int], bool] = lambda _name, _port: False
+        self.is_server_name = is_server_name
         """Tells whether a host outside the world stands for localhost at this port, which is 0 if unknown."""
         self.services = Services()
         self.isolation: Isolation | None = None

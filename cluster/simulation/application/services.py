@@ -115,8 +115,7 @@ class Relay:
     def await_data(self) -> None:
         """Wait in real time on behalf of a blocking read, unless the reply is about to be collected anyway."""
         if not self._is_reply_due and not self._near.events() & READ:
-            self._paced_until_ms = self._scheduler.now_ms + _PACED_REQUEST_MS
-            call_unpatched(self._receive, PATIENCE_S)
+            self._collect_reply()
 
     def _forward(self) -> None:
         far = self._far
