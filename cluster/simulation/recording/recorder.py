@@ -16,12 +16,11 @@ from cluster.extensions.history.bus_messages import Describer
 from cluster.simulation.machines.node import BUS_PORT, Node
 from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.recording.anomalies import Anomaly, find_anomalies
-from cluster.simulation.recording.bus_links import BusLink
 from cluster.simulation.recording.conversations import Conversation, OnArrival
 from cluster.simulation.recording.events import Event, Request, TraceKind
 from cluster.simulation.recording.faults import Faults
 from cluster.simulation.recording.lanes import Lanes
-from cluster.simulation.recording.server_links import ServerLink
+from cluster.simulation.recording.links import BusLink, ServerLink
 from cluster.simulation.recording.texts import TEXT_LENGTH_MAX, Passwords, printable, shortened
 from cluster.simulation.recording.versions import Versions
 from cluster.simulation.system.network import Endpoint
@@ -178,18 +177,9 @@ class Recording:
             self._open_conversations.append(conversation)
             self._directions[caller] = Direction(conversation.client_sends)
             self._directions[called] = Direction(conversation.server_sends)
-            return
-        for one in (caller, called):
-            self._directions[one] = Direction(
-                self._reader_of((BusLink if end.port == BUS_PORT else ServerLink)(self, one))
-            )
-
-    def _reader_of(self, link: BusLink | ServerLink) -> Callable[[bytes], list[OnArrival]]:
-        def read(data: bytes) -> list[OnArrival]:
-            self.events += (events := link.events(data))
-            return [event.arrive for event in events]
-
-        return read
+        else:
+            link = BusLink if end.port == BUS_PORT else ServerLink
+            self._directions |= {one: Direction(link(self, one).sends) for one in (caller, called)}
 
     def add_request(self, request: Request) -> None:
         self.events.append(request)
