@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
@@ -83,13 +84,7 @@ def _doubled_writes(versions: Versions, requests: Iterable[Request]) -> Iterator
         has_run = request.made or (request.replied_ms is not None and not request.is_refused)
         if request.written and has_run and not request.is_front and request.outer.connection.is_of_application:
             alike[request.outer.lane, request.digest].append(request)
-    lines: dict[Key, set[Version]] = {}
-
-    def has_lasted(key: Key, version: Version) -> bool:
-        if key not in lines:
-            lines[key] = set(versions.last_of(key).line())
-        return version in lines[key]
-
+    lasting = functools.cache(lambda key: set(versions.last_of(key).line()))
     for series in alike.values():
         repetitions: set[Request] = set()
         for at, first in enumerate(series):
@@ -99,8 +94,8 @@ def _doubled_writes(versions: Versions, requests: Iterable[Request]) -> Iterator
             if (again := next((each for each in later if _repeats(each.outer, first.outer)), None)) is None:
                 continue
             repetitions.add(again)
-            key = next((key for key, version in first.made.items() if has_lasted(key, version)), None)
-            if key is not None and all(has_lasted(*made) for made in again.made.items()):
+            key = next((key for key, version in first.made.items() if version in lasting(key)), None)
+            if key is not None and all(version in lasting(each) for each, version in again.made.items()):
                 yield _anomaly("doubled", first, key, _sentence_of_doubled(first, again))._replace(related=again.outer)
 
 

@@ -105,7 +105,8 @@ class Conversation:
                 request.call_sites = current_sites()
             request.may_block = bool(self._awaited) and self._awaited[-1].request.may_block
             self._has_secret_reply = False
-            recording.add_request(request)
+            recording.events.append(request)
+            recording.requests.append(request)
             if self._keyless is not None:
                 self._keyless.append(request)
         elif not request.text.endswith("; …"):

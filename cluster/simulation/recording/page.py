@@ -13,7 +13,7 @@ import hashlib
 import html
 import json
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from importlib import resources
 from itertools import pairwise
@@ -139,13 +139,6 @@ def _around_application(recording: Recording, suspects: list[Anomaly], opening: 
 # -- the data -------------------------------------------------------------------------------------------
 
 
-class _Texts(dict[str, int]):
-    """A table of interned strings. Most strings of a run occur many times."""
-
-    def __missing__(self, text: str) -> int:
-        return self.setdefault(text, len(self))
-
-
 def _data(recording: Recording, suspects: list[Anomaly], opening: Opening, *, has_failed: bool) -> dict[str, object]:
     centres_ms = [opening.event.at_ms if opening.event else 0, *[recording.now_ms] * has_failed]
     listed = sorted(suspects, key=lambda each: (each.request is not opening.event, each.kind == "stale"))[:SUSPECTS_MAX]
@@ -153,7 +146,8 @@ def _data(recording: Recording, suspects: list[Anomaly], opening: Opening, *, ha
     events, note = _within_limit(sorted(recording.events, key=lambda event: event.at_ms), centres_ms, needed)
     numbers: dict[Event | None, int] = {event: number for number, event in enumerate(events)}
     lanes = dict(_lanes(recording, events))
-    places, texts = {name: place for place, name in enumerate(lanes)}, _Texts()
+    places = {name: place for place, name in enumerate(lanes)}
+    texts: dict[str, int] = defaultdict(lambda: len(texts))  # Most strings occur many times, so rows have numbers.
     times_ms = {event.at_ms for event in events} | {event.arrived_ms for event in events}
 
     @functools.cache

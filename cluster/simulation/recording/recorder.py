@@ -100,10 +100,6 @@ class Recording:
         text = printable(self.world.with_names(text if kind is TraceKind.LOG else rest))
         self.events.append(Event(kind, self.now_ms, who, shortened(text, 4 * TEXT_LENGTH_MAX)))
 
-    def note_ending(self, lane: str, sentence: str) -> None:
-        """Record the end of a worker, thread or task of the application."""
-        self.events.append(Event(TraceKind.ENDING, self.now_ms, lane, sentence))
-
     def function_of(self, lane: str) -> str:
         """Return the name of an instance's function. A lambda is named after the function that it calls."""
         if (name := self.functions.get(lane, "")) != "<lambda>":
@@ -180,10 +176,6 @@ class Recording:
         else:
             link = BusLink if end.port == BUS_PORT else ServerLink
             self._directions |= {one: Direction(link(self, one).sends) for one in (caller, called)}
-
-    def add_request(self, request: Request) -> None:
-        self.events.append(request)
-        self.requests.append(request)
 
     def take_original(self, passed_on: Request) -> Request | None:
         """Return the client request that a replica is proxying, or None for a request of the replica itself."""

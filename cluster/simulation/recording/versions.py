@@ -277,9 +277,7 @@ class Versions:
 
 def _takes_writes(node: Node, key: Key) -> bool:
     """Return whether a node accepts writes to a key, or will do so when its frozen process goes on."""
-    if node not in node.world.nodes or not node.claims(key_slot(key[1])):
-        return False
-    if node.is_loading:
+    if node not in node.world.nodes or not node.claims(key_slot(key[1])) or node.is_loading:
         return False
     return not node.in_cluster or (node.state.health is ClusterHealth.OK and (not node.is_durable or node.leads))
 

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 
 from cluster.simulation.application.call_sites import CallSite, site_of
 from cluster.simulation.application.instance import AppInstance
+from cluster.simulation.recording.events import Event, TraceKind
 from cluster.simulation.recording.texts import printable, shortened
 from cluster.simulation.system.scheduler import EPOCH_MS
 from cluster.simulation.world import World
@@ -67,8 +68,8 @@ class Endings:
             if (site := raising_site(failure)) is not None:
                 cause += f" ({str(site).partition(': ')[0]})"
         sentence = f"The {part} {instance} ({recording.function_of(instance.name)}) ended {cause}"
-        self.all.append(Ending(self._world.now_ms - EPOCH_MS, sentence, is_routine))
-        recording.note_ending(instance.name, sentence)
+        self.all.append(Ending(recording.now_ms, sentence, is_routine))
+        recording.events.append(Event(TraceKind.ENDING, recording.now_ms, instance.name, sentence))
 
 
 def raising_site(failure: BaseException) -> CallSite | None:
