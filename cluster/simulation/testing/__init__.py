@@ -1,6 +1,6 @@
 """Implements ``hashslot.simulate``, which runs an application's test under the faults of many seeds.
 
-- ``search`` tries the seeds and shrinks their failures. ``leaks`` and ``diagnoses`` examine their requests.
+- ``search`` tries the seeds and shrinks their failures. ``leaks`` examines their requests.
 - ``runs`` explains a failure by one of the common ``causes`` or by ``suspects``, and ``report`` prints that.
 - ``stage`` is one run, with its ``servers``, ``traffic``, ``logs`` and ``endings``.
 - ``provider`` imitates managed failover.

@@ -19,14 +19,13 @@ from typing import Final, NamedTuple
 from cluster.simulation.application.garbage import manual_collection
 from cluster.simulation.recording.anomalies import races
 from cluster.simulation.recording.recorder import Recording
-from cluster.simulation.testing import diagnoses
+from cluster.simulation.testing import traffic
 from cluster.simulation.testing.endings import raising_site
 from cluster.simulation.testing.leaks import LeakDetector
 from cluster.simulation.testing.plans import Planned, fitting_rows, generate_plan, read_plan
 from cluster.simulation.testing.runs import Explanation, Run, explain
 from cluster.simulation.testing.servers import RefusedSetup, Servers, Setup
 from cluster.simulation.testing.stage import Stage
-from cluster.simulation.testing.traffic import Send, first_difference
 from cluster.simulation.world import close_worlds
 
 __tracebackhide__ = True
@@ -64,7 +63,7 @@ class Search:
         self._test, self._setup, self._before_run = test, setup, before_run
         self.hint = ""
         """What the run without faults reveals about a mistake in the test."""
-        self._first_sends: list[Send] = []
+        self._first_sends: list[traffic.Send] = []
         """The traffic of the run without faults, until the application has sent the same in another run."""
         self.last_seed = 0
         """The last seed that the search has tried."""
@@ -84,7 +83,7 @@ class Search:
         """
         with _own_collections():
             baseline = sample = self._baseline = self._run(0, ())
-            self._first_sends, self.hint = baseline.sends, diagnoses.standalone_hint(baseline.sends)
+            self._first_sends, self.hint = baseline.sends, traffic.standalone_hint(baseline.sends)
             gc.freeze()  # The first run has imported modules.
             if baseline.failure is not None:
                 return self._examine_baseline(baseline)
@@ -157,8 +156,9 @@ class Search:
             return ""
         with _own_collections():
             again = self._run(0, ()).sends
-        is_same = diagnoses.payloads(first) == diagnoses.payloads(again)
-        return "" if is_same else first_difference(diagnoses.of_application(first), diagnoses.of_application(again))
+        if traffic.are_alike(first, again):
+            return ""
+        return traffic.first_difference(traffic.of_application(first), traffic.of_application(again))
 
     def shared_applications(self) -> list[str]:
         """After a search, return the installed packages that seem to be the application, but that ``isolate`` skips."""
@@ -203,7 +203,7 @@ class Search:
 
     def _repeat(self, run: Run, drawn: int, *, records: bool = True) -> Finding:
         again = self._run(run.seed, run.plan, records=records)
-        difference = first_difference(run.sends, again.sends)
+        difference = traffic.first_difference(run.sends, again.sends)
         if not difference and _kind_of(run.failure) != _kind_of(again.failure):
             difference = f"  first run:  {_end_of(run)}\n  second run: {_end_of(again)}, after the same traffic"
         return self._finding_of(run if again.failure is None and run.failure is not None else again, drawn, difference)
@@ -223,7 +223,7 @@ class Search:
                     raise
                 failure = error
             self._leaks.note_end(seed, had_faults=bool(stage.faults.accounts))
-            if self._first_sends and diagnoses.payloads(self._first_sends) == diagnoses.payloads(stage.traffic.sends):
+            if self._first_sends and traffic.are_alike(self._first_sends, stage.traffic.sends):
                 self._first_sends = []
         finally:
             close_worlds()

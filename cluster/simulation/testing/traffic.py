@@ -22,6 +22,7 @@ _CHATTER: Final = frozenset(
     b"HELLO AUTH CLIENT SELECT PING QUIT INFO ROLE COMMAND CLUSTER READONLY READWRITE ASKING SENTINEL MULTI".split()
 )
 """The commands that libraries send by themselves."""
+_CLUSTER_ERRORS: Final = (b"-MOVED ", b"-CROSSSLOT ", b"-ERR SELECT is not allowed in cluster mode")
 
 
 class Request(NamedTuple):
@@ -104,4 +105,28 @@ def first_difference(first: Sequence[Send], second: Sequence[Send]) -> str:
     for one, other in itertools.zip_longest(first, second):
         if one != other:
             return f"  first run:  {one or 'sends nothing more'}\n  second run: {other or 'sends nothing more'}"
+    return ""
+
+
+def of_application(sends: Sequence[Send]) -> list[Send]:
+    """Return what the test and its instances have sent."""
+    return [send for send in sends if not send.source.startswith(("node", "sentinel"))]
+
+
+def are_alike(first: Sequence[Send], second: Sequence[Send]) -> bool:
+    """Return whether the application has sent the same in two runs, regardless of time, order and retries."""
+    return {send.checksum for send in of_application(first)} == {send.checksum for send in of_application(second)}
+
+
+def standalone_hint(sends: Sequence[Send]) -> str:
+    """Return a hint if a cluster has refused a client that never asked for the slot map."""
+    own = of_application(sends)
+    aware = {send.source for send in own if b"\r\nCLUSTER\r\n" in send.beginning.upper()}
+    unaware = {send.source for send in own} - aware
+    for send in sends:
+        if send.target in unaware and any(error in send.beginning for error in _CLUSTER_ERRORS):
+            return (
+                f"Hint: {send.target} seems to use a standalone client, but the servers are a cluster. "
+                'Choose servers="node", "replication" or "shard", or use a cluster client such as redis.RedisCluster.'
+            )
     return ""
