@@ -19,11 +19,6 @@ _START_DELAY_MS: Final = 2000
 """A new master answers CLUSTERDOWN for this long, by which time a short test would be over."""
 
 
-def announce(world: Servers, *words: object) -> None:
-    """Add a step to the trace and the report."""
-    world.trace("world", " ".join(map(str, ("STEP", *words))))
-
-
 def until(world: Servers, condition: Callable[[], object], limit_ms: int = _WAIT_MS_MAX) -> Iterator[Wait]:
     """Wait for a condition that is too expensive to check every few milliseconds."""
     end_ms = world.now_ms + limit_ms
@@ -110,7 +105,7 @@ def replicate(world: Servers, node: Node, master: Node) -> Iterator[Wait]:
 def add_replica(world: Servers, master: Node) -> Iterator[Wait]:
     """Give a master a replica on a new machine."""
     node = node_like(world, master)
-    announce(world, "join-as-replica", node)
+    world.announce("join-as-replica", node)
     if master.in_cluster:
         yield from meet(world, [node])
     else:

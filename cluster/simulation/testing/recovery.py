@@ -16,7 +16,7 @@ from cluster.simulation.script import begin_step
 from cluster.simulation.steps import migrations
 from cluster.simulation.steps.flow import Wait
 from cluster.simulation.testing import membership, provider
-from cluster.simulation.testing.membership import announce, is_redundant, keeps_a_seed_address, until, until_healthy
+from cluster.simulation.testing.membership import is_redundant, keeps_a_seed_address, until, until_healthy
 from cluster.simulation.testing.servers import Servers
 from cluster.simulation.testing.steps import Hit, hold, outage
 from cluster.slots.hashing import key_slot
@@ -65,7 +65,7 @@ def lose_machine(hit: Hit, victim: str, how: str) -> Iterator[Wait]:
 
 def _replace(hit: Hit, machine: Node) -> Iterator[Wait]:
     world = hit.world
-    announce(world, "stay-away", machine)
+    world.announce("stay-away", machine)
     if isinstance(machine, Sentinel):
         world.sentinels.remove(machine)
         return
@@ -89,7 +89,7 @@ def change_address(hit: Hit, victim: str) -> Iterator[Wait]:
         master = world.shard_of(node)[0]
         yield from begin_step(world, f"new-address {node}")
         world.network.hosts[old_ip].is_powered = hit.rng.choice((True, False))
-        announce(world, "start-at", node, node.ip, old_ip)
+        world.announce("start-at", node, node.ip, old_ip)
         is_standalone = not node.in_cluster
         if node.in_cluster:  # Otherwise it would send clients to the old address in its nodes.conf.
             node.directives["cluster_announce_ip"] = node.ip
@@ -117,7 +117,7 @@ def fail_slowly(hit: Hit, victim: str, how: str) -> Iterator[Wait]:
         slow_ms = _REDIS_DOWN_AFTER_MS
     _set_timeouts(world, slow_ms, 0, 0)
     yield from begin_step(world, f"{how} {master}")
-    announce(world, "detect-after", slow_ms)
+    world.announce("detect-after", slow_ms)
     yield from _until_replaced(world, master, hit.is_unobserved)
     _set_timeouts(world, *usual)
     # Its return would rescue a client that has stopped refreshing the topology during the long wait.
@@ -202,21 +202,21 @@ def _migrate_slowly(hit: Hit, target: Node) -> Iterator[Wait]:
     world, key = hit.world, hit.recent_key()
     if (source := world.owner_of(slot := key_slot(key))) is None:
         return
-    announce(world, "open-migration", target, slot)
+    world.announce("open-migration", target, slot)
     target.try_command("CLUSTER", "SETSLOT", slot, "IMPORTING", source.node_id)
     source.try_command("CLUSTER", "SETSLOT", slot, "MIGRATING", target.node_id)
     source.try_command("MIGRATE", target.ip, PORT, "", 0, migrations.MIGRATE_MS, "KEYS", key)
     yield Wait(_HEAD_START_MS)
     yield from _linger(hit, 300, 1500, 4000)
     yield from migrations.move_keys(world, [target], slot)
-    announce(world, "end-migration", target, slot)
+    world.announce("end-migration", target, slot)
 
 
 def add_shard(hit: Hit, migration: str) -> Iterator[Wait]:
     """Add a shard, and give it a slot by an ``atomic`` or a ``slow`` migration. Clients do not know its nodes yet."""
     world, donor = hit.world, hit.request.node
     master, *replicas = new = [membership.node_like(world, donor) for _ in range(1 + world.setup.replicas)]
-    announce(world, "add-shard", *new)
+    world.announce("add-shard", *new)
     yield from membership.meet(world, new)
     if functions := donor.command("FUNCTION", "DUMP"):  # As `redis-cli --cluster add-node` does.
         master.try_command("FUNCTION", "RESTORE", functions)
@@ -240,11 +240,11 @@ def remove_shard(hit: Hit, victim: str) -> Iterator[Wait]:
     bounds = [slot for each in bits_to_ranges(source.state.myself.slot_bits) for slot in each]
     if not source.try_command("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", *bounds, "NODE", target.node_id):
         return
-    announce(world, "remove-shard", source)
+    world.announce("remove-shard", source)
     yield from until_healthy(world)
     if not any(node.state.myself.slot_count for node in leaving):
         yield from _shut_down(world, leaving)
-        announce(world, "stay-away", *leaving)
+        world.announce("stay-away", *leaving)
         for node in leaving:
             world.retire(node)
         membership.forget(world, leaving)

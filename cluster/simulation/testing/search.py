@@ -239,7 +239,7 @@ class Search:
             stage.faults.first_trigger,
             stage.faults.triggers,
             stage.endings.returned_workers,
-            next((cause for error, cause in stage.causes if error is failure), None),
+            next((cause for error, cause in stage.causes if error is failure and cause is not None), None),
         )
 
 

@@ -153,6 +153,10 @@ class Servers(World):
 
     # -- the trace --------------------------------------------------------------------------------------
 
+    def announce(self, *words: object) -> None:
+        """Add a step to the trace and the report."""
+        self.trace("world", " ".join(map(str, ("STEP", *words))))
+
     def trace(self, who: str, text: str) -> None:
         super().trace(who, text)
         if who == "world" and text.startswith("STEP "):

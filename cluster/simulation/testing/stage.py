@@ -47,7 +47,7 @@ class Stage:
         self, world: Servers, plan: Sequence[Planned], *, is_trial: bool = False, is_staggered: bool = False
     ) -> None:
         self.world, self._is_trial, self._is_staggered = world, is_trial, is_staggered
-        self.causes: list[tuple[BaseException, causes.Cause]] = []
+        self.causes: list[tuple[BaseException, causes.Cause | None]] = []
         """The common causes that only the moment of a failure reveals, each with its exception."""
         self._workers: list[AppInstance] = []
         self.traffic, self.endings = Traffic(world), Endings(world)
@@ -171,11 +171,7 @@ class Stage:
 
     def _note_hang(self, failure: BaseException, instances: list[AppInstance]) -> None:
         if self.world.recording is not None:
-            self._note_cause(failure, causes.hung_client(self.world.recording, instances))
-
-    def _note_cause(self, failure: BaseException, cause: causes.Cause | None) -> None:
-        if cause is not None:
-            self.causes.append((failure, cause))
+            self.causes.append((failure, causes.hung_client(self.world.recording, instances)))
 
     def _end_dead_connections(self) -> None:
         """End the test's connections that have died in a power cut, so that a pool replaces them unused.
@@ -215,7 +211,7 @@ class Stage:
     def _note_uncaught(self, instance: AppInstance, failure: BaseException, part: str) -> None:
         self.endings.note(instance, f"{part} of", failure)
         if not _is_allowed(failure, self._allowed[instance]):
-            self._note_cause(failure, causes.of_exception(failure, f"the {part} of {instance}", is_worker=False))
+            self.causes.append((failure, causes.of_exception(failure, f"the {part} of {instance}", is_worker=False)))
             self._uncaught.append(_with_origin(failure, f"{instance}, in its {part}", self.world.now_ms))
 
     def _failed_instance(self) -> AppInstance | None:
@@ -233,7 +229,7 @@ class Stage:
     def _take_failure_of(self, instance: AppInstance) -> BaseException:
         failure, instance.failure = instance.failure, None
         assert failure is not None
-        self._note_cause(failure, causes.of_exception(failure, instance.name, is_worker=instance in self._workers))
+        self.causes.append((failure, causes.of_exception(failure, instance.name, is_worker=instance in self._workers)))
         return _with_origin(failure, str(instance), self.world.now_ms if instance.is_running else instance.ended_ms)
 
     def _raise_failure_of_instance(self) -> None:

@@ -51,7 +51,7 @@ class Hit(NamedTuple):
 
     def tell(self, step: str, *values: object) -> None:
         """Add a step that hits the request's instance to the trace."""
-        self.world.trace("world", " ".join(map(str, ("STEP", step, self.request.instance, *values))))
+        self.world.announce(step, self.request.instance, *values)
 
 
 def any_moment(hit: Hit) -> Iterator[Wait]:
@@ -93,7 +93,7 @@ def _cut(world: Servers, side: list[Host], others: list[Host]) -> None:
 def split(hit: Hit, victim: str) -> None:
     """Partition a server and the request's instance from all other servers and instances."""
     side: list[Host] = [*hit.world.names[victim], hit.request.instance]
-    hit.world.trace("world", " ".join(map(str, ("STEP split", *side))))
+    hit.world.announce("split", *side)
     _cut(hit.world, side, [*hit.world.machines, *hit.instances])
 
 
@@ -143,7 +143,7 @@ def force_failover(hit: Hit, victim: str) -> Iterator[Wait]:
     elif world.provider is None:
         yield from begin_step(world, f"send replica-of-{victim} CLUSTER FAILOVER FORCE")
     elif successors := [node for node in world.nodes if node.is_awake and node.is_ready and not node.is_master]:
-        world.trace("world", f"STEP promote {successors[0]}")
+        world.announce("promote", successors[0])
         world.provider.promote(successors[0])
 
 
