@@ -18,9 +18,8 @@ import os
 import sys
 from typing import Final
 
-import attrs
-
 from cluster.gossip.nodes import ClusterHealth
+from cluster.gossip.state import ClusterState
 from cluster.gossip.wire.codec import encode
 from cluster.gossip.wire.messages import Message
 from cluster.simulation.large.world import LargeWorld
@@ -30,27 +29,6 @@ SETTLE_MS: Final = 5000
 """The time before the measurement begins."""
 _YOUNG_OBJECTS: Final = 50_000
 """The number of new objects between collections of garbage. Messages make no cycles, so there is little to collect."""
-
-
-@attrs.frozen
-class Measurement:
-    """The results for one cluster."""
-
-    nodes: int
-    killed: int
-    bytes_per_second: int
-    """The bytes that one node sends on the bus in a second without events."""
-    detect_ms: int
-    elect_ms: int
-    agree_ms: int
-    cpu_ms: int
-    """The CPU time that a virtual second takes while nothing happens."""
-
-    def __str__(self) -> str:
-        return (
-            f"{self.nodes:5} {self.killed:6} {self.bytes_per_second:10,} B/s {self.detect_ms:7} {self.elect_ms:7} "
-            f"{self.agree_ms:7} {self.cpu_ms:7}"
-        )
 
 
 def start(nodes: int, seed: int, node_timeout_ms: int) -> LargeWorld:
@@ -63,16 +41,6 @@ def start(nodes: int, seed: int, node_timeout_ms: int) -> LargeWorld:
     gc.enable()
     world.run(SETTLE_MS)
     return world
-
-
-def measure(
-    nodes: int, killed: int, seed: int, node_timeout_ms: int, quiet_ms: int, *, is_unresponsive: bool
-) -> Measurement:
-    """Start a cluster, measure it for ``quiet_ms`` without events, kill masters, and measure their replacement."""
-    world = start(nodes, seed, node_timeout_ms)
-    bytes_per_second, cpu_ms = measure_quiet(world, quiet_ms)
-    times_ms = measure_failover(world, killed, is_unresponsive=is_unresponsive) if killed else (0, 0, 0)
-    return Measurement(nodes, killed, bytes_per_second, *times_ms, cpu_ms)
 
 
 def measure_quiet(world: LargeWorld, quiet_ms: int) -> tuple[int, int]:
@@ -106,20 +74,23 @@ def measure_failover(world: LargeWorld, killed: int, *, is_unresponsive: bool = 
     detect_ms = world.now_ms - failed_ms
     world.run_until(lambda: all(successor.state.myself.is_master for successor in successors), limit_ms)
     elect_ms = world.now_ms - failed_ms
-    slots = [index * SLOT_COUNT // masters for index in range(killed)]
-    new_owners = [successor.state.myself.node_id for successor in successors]
+    new_owners = {index * SLOT_COUNT // masters: node.state.myself.node_id for index, node in enumerate(successors)}
 
-    def all_agree() -> bool:
-        for node in others:
-            owners = node.state.owners
-            for slot, new_owner in zip(slots, new_owners, strict=True):
-                owner = owners[slot]
-                if owner is None or owner.node_id != new_owner:
-                    return False
-        return all(node.state.health is ClusterHealth.OK for node in others)
+    def agrees(state: ClusterState) -> bool:
+        return state.health is ClusterHealth.OK and all(
+            (owner := state.owners[slot]) is not None and owner.node_id == new_owner
+            for slot, new_owner in new_owners.items()
+        )
 
-    world.run_until(all_agree, limit_ms)
+    world.run_until(lambda: all(agrees(node.state) for node in others), limit_ms)
     return detect_ms, elect_ms, world.now_ms - failed_ms
+
+
+def _row(nodes: int, killed: int, options: argparse.Namespace) -> str:
+    world = start(nodes, options.seed, options.node_timeout)
+    bytes_per_second, cpu_ms = measure_quiet(world, options.seconds * 1000)
+    times_ms = measure_failover(world, killed, is_unresponsive=options.silent) if killed else (0, 0, 0)
+    return f"{nodes:5} {killed:6} {bytes_per_second:10,} B/s " + " ".join(f"{ms:7}" for ms in (*times_ms, cpu_ms))
 
 
 def main(arguments: list[str]) -> int:
@@ -138,11 +109,7 @@ def main(arguments: list[str]) -> int:
     for nodes in options.nodes:
         for killed in options.killed:
             if killed <= (nodes // 2 - 1) // 2:  # Otherwise no majority is left to elect successors.
-                quiet_ms = options.seconds * 1000
-                result = measure(
-                    nodes, killed, options.seed, options.node_timeout, quiet_ms, is_unresponsive=options.silent
-                )
-                print(result, flush=True)
+                print(_row(nodes, killed, options), flush=True)
                 gc.unfreeze()
     return 0
 
