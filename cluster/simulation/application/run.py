@@ -23,8 +23,6 @@ LocalPorts: TypeAlias = Mapping[int, Callable[[], tuple[str, int]]]
 
 
 class Run:
-    """One run of an application."""
-
     def __init__(
         self, scheduler: Scheduler, local_ports: LocalPorts, is_server_name: Callable[[str, int], bool]
     ) -> None:

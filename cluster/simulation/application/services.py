@@ -34,8 +34,6 @@ _Result = TypeVar("_Result")
 
 
 class Services:
-    """The services of one run."""
-
     def __init__(self) -> None:
         self.addresses: set[int | str] = set()
         """Ports of localhost, and paths of Unix sockets."""

@@ -40,7 +40,6 @@ class Socket(socket.socket):
 
     @staticmethod
     def of(process: ApplicationProcess, end: Endpoint, family: int = socket.AF_INET) -> Socket:
-        """Return a new socket of a process."""
         process.check_alive()
         sock = _NEW(Socket)
         sock._open(process, end, family)

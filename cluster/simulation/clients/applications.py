@@ -23,8 +23,6 @@ SHORT_PAUSE_MS_MAX: Final = 120
 
 
 class Applications:
-    """The clients of one world."""
-
     def __init__(self, world: World) -> None:
         self._world = world
         self.all: list[Client] = []

@@ -73,7 +73,6 @@ class LargeWorld:
                     self.cut_ms[receiver, sender] = self.now_ms
 
     def run(self, duration_ms: int) -> None:
-        """Advance the time."""
         self.scheduler.run_until(self.now_ms + duration_ms)
 
     def run_until(self, condition: Callable[[], bool], limit_ms: int) -> None:

@@ -12,8 +12,6 @@ from cluster.simulation.clients.writes import Commands, Turn, Write
 
 
 class Workload(NamedTuple):
-    """A row of the table."""
-
     text: str
     write: Callable[[Turn], Write]
     read: Callable[[bytes], Commands] = lambda key: [["GET", key]]

@@ -25,8 +25,6 @@ _OUTAGE_ERRORS: Final = frozenset(
 
 
 class Cause(NamedTuple):
-    """A common cause of a failure."""
-
     title: str
     detail: str
     remedy: str

@@ -34,7 +34,6 @@ def is_healthy(world: Servers) -> bool:
 
 
 def until_healthy(world: Servers) -> Iterator[Wait]:
-    """Wait until the servers have recovered."""
     return until(world, lambda: is_healthy(world))
 
 

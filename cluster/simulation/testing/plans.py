@@ -35,8 +35,6 @@ class Planned(NamedTuple):
 
 @attrs.define
 class RequestCounts:
-    """The requests of a run."""
-
     counts: Counter[str] = attrs.field(factory=Counter)
     writes: set[str] = attrs.field(factory=set)
     new_keys: list[tuple[str, int]] = attrs.field(factory=list)

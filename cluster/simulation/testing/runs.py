@@ -23,8 +23,6 @@ _FAULTS_OF_TIMING: Final = ("late-reply", "late-request", "slow-network", "pause
 
 
 class Run(NamedTuple):
-    """The outcome of one run."""
-
     seed: int
     plan: tuple[Planned, ...]
     failure: BaseException | None
