@@ -1,4 +1,4 @@
-"""The engine of one Sentinel: the class through which the adapter uses all modules of this package.
+"""The engine of one Sentinel: the adapter's inputs from connections, time and scripts. Commands use operations.py.
 
 * Every input returns effects. Perform them soon and in order, after one save if one is among them. If the input was a
   client's command, send its reply after the effects.
@@ -16,18 +16,7 @@ import random
 from typing import Final
 
 from cluster.base.settings import decode_text, encode_text
-from cluster.sentinel import (
-    election,
-    failover,
-    health,
-    hello,
-    hello_message,
-    identities,
-    info,
-    instances,
-    links,
-    operations,
-)
+from cluster.sentinel import election, failover, health, hello, hello_message, identities, info, instances, links
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Effect, Event, KillScript, Level, Request, RequestKind, StartScript
 from cluster.sentinel.state import (
@@ -52,18 +41,13 @@ SAVE_AGAIN_MS: Final = 10_000
 
 
 class SentinelEngine:
-    """The engine of one Sentinel. The adapter and the commands may read ``state``, but only the engine changes it."""
+    """The adapter and the commands may read ``state``, but only this package changes it."""
 
     def __init__(self, state: SentinelState, rng: random.Random, now_ms: int) -> None:
         self.state = state
         self.ctx = Context(state, rng, now_ms)
-        self.operations = operations.Operations(self.ctx)
         self._last_tick_ms = self._started_ms = now_ms
         self._last_save_ms: int | None = None
-
-    def take(self) -> list[Effect]:
-        """Return the effects that calls of :attr:`operations` have caused."""
-        return self.ctx.take()
 
     def started(self, now_ms: int) -> list[Effect]:
         """Log the id and the masters of the configuration file. Choose an id if the file has none."""
@@ -118,9 +102,8 @@ class SentinelEngine:
                     self._decide(master_of(instance))
         elif connection is link.pubsub:
             if request.kind is RequestKind.SUBSCRIBE and isinstance(reply, Exception):
-                links.close(
-                    self.ctx, connection
-                )  # Operators see the flag ``disconnected``, for example without a login.
+                # Operators see the flag ``disconnected``, for example without a login.
+                links.close(self.ctx, connection)
         return self.ctx.take()
 
     def _handle_answer(self, connection: Connection, request: Request, reply: object) -> None:

@@ -3,7 +3,7 @@
 Errors are raised as CommandError with Redis's texts. SENTINEL SET applies its options in order, so the options before
 an invalid one take effect.
 
-Effects are collected by the engine. The adapter performs them before it sends the reply.
+Effects are collected in the context. The adapter performs them before it sends the reply.
 
 See sentinelCommand(), sentinelSetCommand() and sentinelConfigSetCommand() in sentinel.c.
 """
@@ -34,159 +34,146 @@ _SCRIPTS_DENIED: Final = (
 )
 
 
-@attrs.frozen
-class MasterOpinion:
-    """The answer to SENTINEL IS-MASTER-DOWN-BY-ADDR."""
-
-    is_down: bool
-    leader: str | None
-    leader_epoch: int
+def master_named(ctx: Context, name: str) -> Master:
+    master = ctx.state.masters.get(name)
+    if master is None:
+        raise CommandError(b"ERR No such master with that name")
+    return master
 
 
-class Operations:
-    """The functions of one Sentinel behind the subcommands of SENTINEL."""
+# Masters ----------------------------------------------------------------------------------------------------
 
-    def __init__(self, ctx: Context) -> None:
-        self._ctx = ctx
 
-    def master(self, name: str) -> Master:
-        """Return the master with a name. Raises CommandError."""
-        master = self._ctx.state.masters.get(name)
-        if master is None:
-            raise CommandError(b"ERR No such master with that name")
-        return master
+def monitor(ctx: Context, name: str, host: str, port: int, quorum: int) -> None:
+    """Do SENTINEL MONITOR. The caller must have had a host name looked up."""
+    if quorum <= 0:
+        raise CommandError(b"ERR Quorum must be 1 or greater.")
+    if not ctx.ip_of(host):
+        raise CommandError(b"ERR Invalid IP address or hostname specified")
+    try:
+        master = instances.add_master(ctx, name, ctx.address(host, port), quorum)
+    except (AddressError, instances.Duplicate) as refusal:
+        raise _error(str(refusal)) from None
+    ctx.needs_save = True
+    ctx.event_about(Level.WARNING, "+monitor", master, f" quorum {quorum}")
 
-    # Masters ------------------------------------------------------------------------------------------------
 
-    def monitor(self, name: str, host: str, port: int, quorum: int) -> None:
-        """Do SENTINEL MONITOR. The caller must have had a host name looked up."""
-        ctx = self._ctx
-        if quorum <= 0:
-            raise CommandError(b"ERR Quorum must be 1 or greater.")
-        if not ctx.ip_of(host):
-            raise CommandError(b"ERR Invalid IP address or hostname specified")
+def remove(ctx: Context, name: str) -> None:
+    master = master_named(ctx, name)
+    ctx.event_about(Level.WARNING, "-monitor", master)
+    instances.remove_master(ctx, master)
+    ctx.needs_save = True
+
+
+def reset(ctx: Context, pattern: bytes) -> int:
+    """Do SENTINEL RESET for the masters whose names match. Return their number."""
+    masters = [master for master in ctx.state.masters.values() if matches(pattern, encode_text(master.name))]
+    for master in masters:
+        instances.reset_master(ctx, master)
+        ctx.event_about(Level.WARNING, "+reset-master", master)
+    return len(masters)
+
+
+def fail_over(ctx: Context, name: str, *, is_coordinated: bool) -> None:
+    """Do SENTINEL FAILOVER: replace a master without an election."""
+    master = master_named(ctx, name)
+    if master.flags & Flag.FAILOVER_IN_PROGRESS:
+        raise CommandError(b"INPROG Failover already in progress")
+    if failover.select_replica(ctx, master, is_manual=True) is None:
+        raise CommandError(b"NOGOODSLAVE No suitable replica to promote")
+    if is_coordinated and (master.is_down or master.link.is_disconnected):
+        raise CommandError(b"NOGOODMASTER The master cannot be reached, so it cannot hand over")
+    ctx.log(Level.WARNING, f"Executing user requested FAILOVER of '{master.name}'")
+    failover.start(ctx, master, is_forced=True, must_coordinate=is_coordinated)
+
+
+# Votes ------------------------------------------------------------------------------------------------------
+
+
+def is_master_down(ctx: Context, host: str, port: int, epoch: int, candidate: str) -> tuple[bool, str | None, int]:
+    """Vote, unless the candidate is ``*``. Return whether the master is down, and the last vote with its epoch."""
+    master = next((each for each in ctx.state.masters.values() if ctx.is_at(each.address, host, port)), None)
+    is_down = master is not None and bool(master.flags & Flag.S_DOWN) and not ctx.is_tilted
+    if master is None or candidate == "*":
+        return is_down, None, 0
+    if 0 <= epoch < 1 << 63:
+        election.vote(ctx, master, epoch, candidate)
+    return is_down, master.leader, master.leader_epoch
+
+
+def usable_sentinels(ctx: Context, master: Master) -> int:
+    """Return the number of Sentinels that are up, including this one if it can vote."""
+    can_vote = ctx.state.forgotten_epoch is not None
+    return can_vote + sum(not sentinel.is_down for sentinel in master.sentinels.values())
+
+
+# Settings ---------------------------------------------------------------------------------------------------
+
+
+def set_options(ctx: Context, name: str, words: Sequence[str]) -> None:
+    """Do SENTINEL SET."""
+    master = master_named(ctx, name)
+    position = 0
+    while position < len(words):
+        option, more = words[position], len(words) - position - 1
+        count, change = _OPTIONS.get(option.lower(), (0, None))
+        if change is None or more < count:
+            raise _error(f"Unknown option or number of arguments for SENTINEL SET '{option}'")
+        values = list(words[position + 1 : position + 1 + count])
         try:
-            master = instances.add_master(ctx, name, ctx.address(host, port), quorum)
-        except (AddressError, instances.Duplicate) as refusal:
-            raise CommandError(b"ERR " + str(refusal).encode()) from None
+            change(ctx, master, values)
+        except _BadValue as refusal:
+            raise _error(f"Invalid argument '{refusal}' for SENTINEL SET '{option}'") from None
         ctx.needs_save = True
-        ctx.event_about(Level.WARNING, "+monitor", master, f" quorum {quorum}")
+        shown = ["******"] if option.lower() == "auth-pass" else values
+        ctx.event_about(Level.WARNING, "+set", master, " " + " ".join([option, *shown]))
+        position += 1 + count
 
-    def remove(self, name: str) -> None:
-        """Do SENTINEL REMOVE."""
-        master = self.master(name)
-        self._ctx.event_about(Level.WARNING, "-monitor", master)
-        instances.remove_master(self._ctx, master)
-        self._ctx.needs_save = True
 
-    def reset(self, pattern: bytes) -> int:
-        """Do SENTINEL RESET for the masters whose names match. Return their number."""
-        masters = [master for master in self._ctx.state.masters.values() if matches(pattern, encode_text(master.name))]
-        for master in masters:
-            instances.reset_master(self._ctx, master)
-            self._ctx.event_about(Level.WARNING, "+reset-master", master)
-        return len(masters)
+def set_global(ctx: Context, option: str, value: str) -> None:
+    """Do SENTINEL CONFIG SET."""
+    _change_global(ctx.state, option, value, _GLOBAL_OPTIONS)
+    ctx.needs_save = True
+    if option.lower() in ("sentinel-user", "sentinel-pass"):
+        instances.drop_sentinel_connections(ctx)
 
-    def fail_over(self, name: str, *, is_coordinated: bool) -> None:
-        """Do SENTINEL FAILOVER: replace a master without an election."""
-        ctx, master = self._ctx, self.master(name)
-        if master.flags & Flag.FAILOVER_IN_PROGRESS:
-            raise CommandError(b"INPROG Failover already in progress")
-        if failover.select_replica(ctx, master, is_manual=True) is None:
-            raise CommandError(b"NOGOODSLAVE No suitable replica to promote")
-        if is_coordinated and (master.is_down or master.link.is_disconnected):
-            raise CommandError(b"NOGOODMASTER The master cannot be reached, so it cannot hand over")
-        ctx.log(Level.WARNING, f"Executing user requested FAILOVER of '{master.name}'")
-        failover.start(ctx, master, is_forced=True, must_coordinate=is_coordinated)
 
-    # Votes --------------------------------------------------------------------------------------------------
+def checked_globals(ctx: Context, words: Sequence[str]) -> dict[str, str]:
+    """Return the options and values of SENTINEL CONFIG SET, without applying them. Raises CommandError."""
+    trial = copy.copy(ctx.state)
+    options = {**_GLOBAL_OPTIONS, "loglevel": _check_log_level}
+    changes: dict[str, str] = {}
+    for option, value in zip_longest(words[::2], words[1::2]):
+        if option.lower() in changes:
+            raise _error(f"Duplicate argument '{option}' to SENTINEL CONFIG SET")
+        if value is None and option.lower() in options:
+            raise _error(f"Missing argument '{option}' value")
+        _change_global(trial, option, value, options)
+        changes[option.lower()] = value
+    return changes
 
-    def is_master_down(self, host: str, port: int, epoch: int, candidate: str) -> MasterOpinion:
-        """Do SENTINEL IS-MASTER-DOWN-BY-ADDR. Vote, unless the candidate is ``*``."""
-        ctx, state = self._ctx, self._ctx.state
-        master = next((each for each in state.masters.values() if ctx.is_at(each.address, host, port)), None)
-        is_down = master is not None and bool(master.flags & Flag.S_DOWN) and not ctx.is_tilted
-        if master is None or candidate == "*":
-            return MasterOpinion(is_down, None, 0)
-        if 0 <= epoch < 1 << 63:
-            election.vote(ctx, master, epoch, candidate)
-        return MasterOpinion(is_down, master.leader, master.leader_epoch)
 
-    def usable_sentinels(self, master: Master) -> int:
-        """Return the number of Sentinels that are up, including this one if it can vote."""
-        can_vote = self._ctx.state.forgotten_epoch is not None
-        return can_vote + sum(not sentinel.is_down for sentinel in master.sentinels.values())
+def set_globals(ctx: Context, changes: Mapping[str, str]) -> None:
+    """Apply the result of :func:`checked_globals`."""
+    for option, value in changes.items():
+        set_global(ctx, option, value)
+    ctx.needs_save = True
 
-    # Settings -----------------------------------------------------------------------------------------------
 
-    def set_options(self, name: str, words: Sequence[str]) -> None:
-        """Do SENTINEL SET."""
-        master = self.master(name)
-        position = 0
-        while position < len(words):
-            option, more = words[position], len(words) - position - 1
-            count, change = _OPTIONS.get(option.lower(), (0, None))
-            if change is None or more < count:
-                raise CommandError(
-                    b"ERR Unknown option or number of arguments for SENTINEL SET '%b'" % encode_text(option)
-                )
-            values = list(words[position + 1 : position + 1 + count])
-            try:
-                change(self._ctx, master, values)
-            except _BadValue as refusal:
-                raise CommandError(
-                    b"ERR Invalid argument '%b' for SENTINEL SET '%b'"
-                    % (encode_text(str(refusal)), encode_text(option))
-                ) from None
-            self._ctx.needs_save = True
-            shown = ["******"] if option.lower() == "auth-pass" else values
-            self._ctx.event_about(Level.WARNING, "+set", master, " " + " ".join([option, *shown]))
-            position += 1 + count
+def set_timings(ctx: Context, words: Sequence[str]) -> None:
+    """Do SENTINEL DEBUG: change periods and limits."""
+    for option, value in zip_longest(words[::2], words[1::2]):
+        name = option.lower().replace("-", "_")
+        if "_" in option or name not in attrs.fields_dict(Timings) or value is None:
+            raise _error(f"Unknown option or number of arguments for SENTINEL DEBUG '{option}'")
+        try:
+            setattr(ctx.state.timings, name, _positive(value))
+        except _BadValue:
+            raise _error(f"Invalid argument '{value}' for SENTINEL DEBUG '{option}'") from None
 
-    def set_global(self, option: str, value: str) -> None:
-        """Do SENTINEL CONFIG SET."""
-        _change_global(self._ctx.state, option, value, _GLOBAL_OPTIONS)
-        self._ctx.needs_save = True
-        if option.lower() in ("sentinel-user", "sentinel-pass"):
-            instances.drop_sentinel_connections(self._ctx)
 
-    def checked_globals(self, words: Sequence[str]) -> dict[str, str]:
-        """Return the options and values of SENTINEL CONFIG SET, without applying them. Raises CommandError."""
-        trial = copy.copy(self._ctx.state)
-        options = {**_GLOBAL_OPTIONS, "loglevel": _check_log_level}
-        changes: dict[str, str] = {}
-        for option, value in zip_longest(words[::2], words[1::2]):
-            if option.lower() in changes:
-                raise CommandError(b"ERR Duplicate argument '%b' to SENTINEL CONFIG SET" % encode_text(option))
-            if value is None and option.lower() in options:
-                raise CommandError(b"ERR Missing argument '%b' value" % encode_text(option))
-            _change_global(trial, option, value, options)
-            changes[option.lower()] = value
-        return changes
-
-    def set_globals(self, changes: Mapping[str, str]) -> None:
-        """Apply the result of :meth:`checked_globals`."""
-        for option, value in changes.items():
-            self.set_global(option, value)
-        self._ctx.needs_save = True
-
-    def set_timings(self, words: Sequence[str]) -> None:
-        """Do SENTINEL DEBUG: change periods and limits."""
-        timings = self._ctx.state.timings
-        for position in range(0, len(words), 2):
-            option = words[position]
-            name = option.lower().replace("-", "_")
-            if "_" in option or name not in attrs.fields_dict(Timings) or position + 1 == len(words):
-                raise CommandError(
-                    b"ERR Unknown option or number of arguments for SENTINEL DEBUG '%b'" % encode_text(option)
-                )
-            try:
-                setattr(timings, name, _positive(words[position + 1]))
-            except _BadValue as refusal:
-                raise CommandError(
-                    b"ERR Invalid argument '%b' for SENTINEL DEBUG '%b'"
-                    % (encode_text(str(refusal)), encode_text(option))
-                ) from None
+def _error(text: str) -> CommandError:
+    return CommandError(encode_text(f"ERR {text}"))
 
 
 class _BadValue(Exception):
@@ -218,10 +205,7 @@ def _set_down_after(_ctx: Context, master: Master, values: list[str]) -> None:
 
 
 def _number(attribute: str, low: int = 1) -> Callable[[Context, Master, list[str]], None]:
-    def set_number(_ctx: Context, master: Master, values: list[str]) -> None:
-        setattr(master, attribute, _integer(values[0], low))
-
-    return set_number
+    return lambda _ctx, master, values: setattr(master, attribute, _integer(values[0], low))
 
 
 def _script(attribute: str, what: bytes) -> Callable[[Context, Master, list[str]], None]:
@@ -305,13 +289,11 @@ def _change_global(
 ) -> None:
     change = options.get(option.lower())
     if change is None:
-        raise CommandError(b"ERR Invalid argument '%b' to SENTINEL CONFIG SET" % encode_text(option))
+        raise _error(f"Invalid argument '{option}' to SENTINEL CONFIG SET")
     try:
         change(state, value)
     except _BadValue:
-        raise CommandError(
-            b"ERR Invalid value '%b' to SENTINEL CONFIG SET '%b'" % (encode_text(value), encode_text(option))
-        ) from None
+        raise _error(f"Invalid value '{value}' to SENTINEL CONFIG SET '{option}'") from None
 
 
 def global_options(state: SentinelState) -> dict[str, str]:

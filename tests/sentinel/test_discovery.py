@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.sentinel import directives, hello, info
+from cluster.sentinel import directives, hello, info, operations
 from cluster.sentinel.effects import Close, Event, Request, RequestKind, SaveConfig
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import Connection
@@ -94,8 +94,8 @@ def test_hello_without_a_login_introduces_no_sentinel_that_would_get_sentinel_pa
 
 def test_sentinels_that_share_two_masters_share_one_link() -> None:
     sentinel = alone()
-    sentinel.operations.monitor("other", HOST, 7002, 1)
-    sentinel.take()
+    operations.monitor(sentinel.ctx, "other", HOST, 7002, 1)
+    sentinel.ctx.take()
     tell(sentinel, "a" * 40, 1)
     payload = f"{HOST},1,{'a' * 40},0,other,{HOST},7002,0"
     sentinel.hello_received(payload, NOW_MS)
@@ -107,8 +107,8 @@ def test_sentinels_that_share_two_masters_share_one_link() -> None:
     tell(sentinel, "a" * 40, 2)
     assert masters["other"].sentinels["a" * 40].address.port == 2
 
-    sentinel.operations.remove("other")
-    effects = sentinel.take()
+    operations.remove(sentinel.ctx, "other")
+    effects = sentinel.ctx.take()
     assert sum(isinstance(effect, Close) for effect in effects) <= 2
     assert masters[MASTER].sentinels["a" * 40].link.owners == [masters[MASTER].sentinels["a" * 40]]
 

@@ -8,6 +8,7 @@ from cluster.node.metrics.page import Page, labels
 from cluster.node.monitoring.info import section_fields
 from cluster.node.sentinel.commands import INFO_SECTIONS, quorum_report
 from cluster.node.sentinel.replies import info_fields, status_of
+from cluster.sentinel.operations import usable_sentinels
 
 if TYPE_CHECKING:
     from cluster.node.sentinel.adapter import SentinelAdapter
@@ -30,7 +31,7 @@ def add_monitored_masters(page: Page, sentinel: SentinelAdapter) -> None:
             "master_address": f"{state.shown(master.address)}:{master.address.port}",
         }
         which, status = labels(**master_labels), status_of(master)
-        has_quorum, message = quorum_report(sentinel.engine.operations.usable_sentinels(master), master)
+        has_quorum, message = quorum_report(usable_sentinels(sentinel.engine.ctx, master), master)
         for name, series, value in (
             ("status", labels(**master_labels, master_status=status), status == "ok"),
             ("slaves", which, len(master.replicas)),

@@ -59,8 +59,6 @@ class SentinelAdapter:
         self.engine = engine
         self.state = engine.state
         self.scripts = ScriptProcesses(self.engine)
-        self.is_saved = True
-        """The last attempt to save the state succeeded."""
         self._effects: list[Effect] = []
         """The effects that wait for the end of the event-loop iteration."""
         self._connections: InstanceConnections
@@ -74,16 +72,16 @@ class SentinelAdapter:
         try:
             self.server.config.write_file()
         except OSError as failure:
-            self.is_saved = False
+            is_saved = False
             self.server.log.warning(
                 "WARNING: Sentinel was not able to save the new configuration on disk!!!: "
                 f"{failure.strerror or failure}"
             )
         else:
-            self.is_saved = True
+            is_saved = True
             self.server.log.notice("Sentinel new configuration saved on disk")
         now_ms = clock.monotonic_ms()
-        self.engine.config_saved(now_ms, took_ms=now_ms - began_ms, is_saved=self.is_saved)
+        self.engine.config_saved(now_ms, took_ms=now_ms - began_ms, is_saved=is_saved)
 
     def perform(self, effects: list[Effect]) -> None:
         """Perform effects of the engine at the end of the event-loop iteration."""

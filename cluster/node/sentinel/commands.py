@@ -6,11 +6,11 @@ Before a reply is sent, the command's changes are on disk and its events are pub
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Concatenate, Final, ParamSpec, TypeVar
 
 from cluster.base import clock
 from cluster.base.errors import CommandError
-from cluster.base.resp.encode import EMPTY_ARRAY, OK, array, bulk, bulk_array, integer, simple
+from cluster.base.resp.encode import OK, array, bulk, bulk_array, integer, simple
 from cluster.base.resp.info_text import info_line
 from cluster.base.settings import decode_text, encode_text
 from cluster.commands.management.server import shutdown
@@ -18,9 +18,8 @@ from cluster.node.monitoring.info import is_shown
 from cluster.node.sentinel.adapter import SentinelAdapter
 from cluster.node.sentinel.help import SENTINEL_HELP
 from cluster.node.sentinel.replies import Field, info_fields, instance_fields
-from cluster.sentinel import hello_message
-from cluster.sentinel.context import numeric_ip
-from cluster.sentinel.operations import global_options
+from cluster.sentinel import hello_message, operations
+from cluster.sentinel.context import Context, numeric_ip
 from cluster.sentinel.state import DataInstance, Instance, Master, Replica
 from cluster.store.keyspace.glob import matches
 from cluster.store.sessions.arguments import parse_integer
@@ -28,14 +27,11 @@ from cluster.store.sessions.help import help_reply
 from cluster.store.sessions.registry import Handler
 from cluster.store.sessions.session import Session
 
-if TYPE_CHECKING:
-    from cluster.sentinel.operations import Operations
-
+P = ParamSpec("P")
 T = TypeVar("T")
 
 INFO_SECTIONS: Final = (b"server", b"clients", b"cpu", b"stats")
 """The sections that INFO of a Sentinel shares with a node's."""
-_NOT_SAVED: Final = b"ERR Failed to save config file. Check server logs."
 
 
 class SentinelCommands:
@@ -79,23 +75,22 @@ class SentinelCommands:
             "sentinel|slaves": self.replicas,
         }
 
-    def _operate(self, operation: Callable[[Operations], T]) -> T:
-        """Run an operation of the engine and perform its effects, also those that it had before an error."""
-        engine = self._adapter.engine
-        engine.ctx.now_ms = clock.monotonic_ms()
+    def _operate(self, operation: Callable[Concatenate[Context, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Run a function of operations.py and perform its effects, also those that it had before an error."""
+        self._ctx.now_ms = clock.monotonic_ms()
         try:
-            return operation(engine.operations)
+            return operation(self._ctx, *args, **kwargs)
         finally:
-            self._adapter.perform(engine.take())
+            self._adapter.perform(self._ctx.take())
             self._adapter.before_sleep()
 
-    def _operate_and_save(self, operation: Callable[[Operations], None]) -> bytes:
-        """Run an operation and return OK, or raise CommandError if the new state could not be saved."""
-        self._adapter.is_saved = True
-        self._operate(operation)
-        if not self._adapter.is_saved:
-            raise CommandError(_NOT_SAVED)
+    def _ok_if_saved(self) -> bytes:
+        if not self._ctx.state.is_saved:
+            raise CommandError(b"ERR Failed to save config file. Check server logs.")
         return OK
+
+    def _master(self, name: bytes) -> Master:
+        return operations.master_named(self._ctx, decode_text(name))
 
     # Commands that differ from a node's ---------------------------------------------------------------------
 
@@ -115,7 +110,7 @@ class SentinelCommands:
 
     def role(self, client: Session, argv: list[bytes]) -> bytes:
         names = [encode_text(name) for name in self._adapter.state.masters]
-        return array([bulk(b"sentinel"), bulk_array(names) if names else EMPTY_ARRAY])
+        return array([bulk(b"sentinel"), bulk_array(names)])
 
     def publish(self, client: Session, argv: list[bytes]) -> bytes:
         """Handle the hello message of another Sentinel. Other messages are refused."""
@@ -136,30 +131,23 @@ class SentinelCommands:
 
     # Subcommands of SENTINEL that read ----------------------------------------------------------------------
 
-    def _describe(self, client: Session, instance: Instance) -> bytes:
-        return _map(client, instance_fields(self._ctx, instance))
-
     def _describe_all(self, client: Session, instances: Iterable[Instance]) -> bytes:
         self._ctx.now_ms = clock.monotonic_ms()
         shown = [each for each in instances if not isinstance(each, Replica) or each.is_announced]
-        return array([self._describe(client, each) for each in shown])
+        return array([_map(client, instance_fields(self._ctx, each)) for each in shown])
 
     def masters(self, client: Session, argv: list[bytes]) -> bytes:
         return self._describe_all(client, self._adapter.state.masters.values())
 
     def master(self, client: Session, argv: list[bytes]) -> bytes:
         self._ctx.now_ms = clock.monotonic_ms()
-        return self._describe(client, self._adapter.engine.operations.master(decode_text(argv[2])))
+        return _map(client, instance_fields(self._ctx, self._master(argv[2])))
 
     def replicas(self, client: Session, argv: list[bytes]) -> bytes:
-        return self._describe_all(
-            client, self._adapter.engine.operations.master(decode_text(argv[2])).replicas.values()
-        )
+        return self._describe_all(client, self._master(argv[2]).replicas.values())
 
     def sentinels(self, client: Session, argv: list[bytes]) -> bytes:
-        return self._describe_all(
-            client, self._adapter.engine.operations.master(decode_text(argv[2])).sentinels.values()
-        )
+        return self._describe_all(client, self._master(argv[2]).sentinels.values())
 
     def myid(self, client: Session, argv: list[bytes]) -> bytes:
         return bulk(encode_text(self._adapter.state.my_id))
@@ -173,9 +161,8 @@ class SentinelCommands:
         return bulk_array([encode_text(state.shown(address)), b"%d" % address.port])
 
     def ckquorum(self, client: Session, argv: list[bytes]) -> bytes:
-        operations = self._adapter.engine.operations
-        master = operations.master(decode_text(argv[2]))
-        has_quorum, message = quorum_report(operations.usable_sentinels(master), master)
+        master = self._master(argv[2])
+        has_quorum, message = quorum_report(operations.usable_sentinels(self._ctx, master), master)
         if not has_quorum:
             raise CommandError(message)
         return simple(message)
@@ -198,20 +185,14 @@ class SentinelCommands:
         now_ms = clock.monotonic_ms()
         replies = []
         for job in self._ctx.scripts.jobs:
-            when = (
-                ("run-time", now_ms - job.start_ms) if job.is_running else ("run-delay", max(job.start_ms - now_ms, 0))
-            )
-            replies.append(
-                client.encoder.map(
-                    [
-                        *(bulk(b"argv"), bulk_array([encode_text(word) for word in job.argv])),
-                        *(bulk(b"flags"), bulk(b"running" if job.is_running else b"scheduled")),
-                        *(bulk(b"pid"), bulk(b"%d" % job.pid)),
-                        *(bulk(when[0].encode()), bulk(b"%d" % when[1])),
-                        *(bulk(b"retry-num"), bulk(b"%d" % job.tries)),
-                    ]
-                )
-            )
+            fields: list[Field] = [
+                ("flags", "running" if job.is_running else "scheduled"),
+                ("pid", job.pid),
+                ("run-time", now_ms - job.start_ms) if job.is_running else ("run-delay", max(job.start_ms - now_ms, 0)),
+                ("retry-num", job.tries),
+            ]
+            words = bulk_array([encode_text(word) for word in job.argv])
+            replies.append(client.encoder.map([bulk(b"argv"), words, *_strings(fields)]))
         return array(replies)
 
     def help(self, client: Session, argv: list[bytes]) -> bytes:
@@ -221,12 +202,12 @@ class SentinelCommands:
 
     def is_master_down_by_addr(self, client: Session, argv: list[bytes]) -> bytes:
         port, epoch = parse_integer(argv[3]), parse_integer(argv[4])
-        engine = self._adapter.engine
-        engine.ctx.now_ms = clock.monotonic_ms()
-        opinion = engine.operations.is_master_down(decode_text(argv[2]), port, epoch, decode_text(argv[5]))
-        self._adapter.perform(engine.take())
-        leader = "*" if opinion.leader is None else opinion.leader
-        return array([integer(int(opinion.is_down)), bulk(encode_text(leader)), integer(opinion.leader_epoch)])
+        host, candidate = decode_text(argv[2]), decode_text(argv[5])
+        self._ctx.now_ms = clock.monotonic_ms()
+        is_down, leader, leader_epoch = operations.is_master_down(self._ctx, host, port, epoch, candidate)
+        self._adapter.perform(self._ctx.take())
+        leader = "*" if leader is None else leader
+        return array([integer(int(is_down)), bulk(encode_text(leader)), integer(leader_epoch)])
 
     def monitor(self, client: Session, argv: list[bytes]) -> bytes | None:
         quorum = parse_integer(argv[5], b"ERR Invalid quorum")
@@ -234,7 +215,8 @@ class SentinelCommands:
         name, host = decode_text(argv[2]), decode_text(argv[3])
 
         def monitor() -> bytes:
-            return self._operate_and_save(lambda operations: operations.monitor(name, host, port, quorum))
+            self._operate(operations.monitor, name, host, port, quorum)
+            return self._ok_if_saved()
 
         if not self._adapter.state.resolves_hostnames or numeric_ip(host):
             return monitor()
@@ -242,39 +224,38 @@ class SentinelCommands:
         return None
 
     def remove(self, client: Session, argv: list[bytes]) -> bytes:
-        return self._operate_and_save(lambda operations: operations.remove(decode_text(argv[2])))
+        self._operate(operations.remove, decode_text(argv[2]))
+        return self._ok_if_saved()
 
     def reset(self, client: Session, argv: list[bytes]) -> bytes:
-        return integer(self._operate(lambda operations: operations.reset(argv[2])))
+        return integer(self._operate(operations.reset, argv[2]))
 
     def failover(self, client: Session, argv: list[bytes]) -> bytes:
         """Do SENTINEL FAILOVER name [COORDINATED]."""
         is_coordinated = len(argv) == 4 and argv[3].lower() == b"coordinated"
         if len(argv) > 3 and not is_coordinated:
             raise CommandError(b"ERR wrong number of arguments for 'sentinel|failover' command")
-        self._operate(lambda operations: operations.fail_over(decode_text(argv[2]), is_coordinated=is_coordinated))
+        self._operate(operations.fail_over, decode_text(argv[2]), is_coordinated=is_coordinated)
         return OK
 
     def flushconfig(self, client: Session, argv: list[bytes]) -> bytes:
         self._adapter.save()
-        if not self._adapter.is_saved:
-            raise CommandError(_NOT_SAVED)
-        return OK
+        return self._ok_if_saved()
 
     def set(self, client: Session, argv: list[bytes]) -> bytes:
         words = [decode_text(word) for word in argv[3:]]
-        return self._operate_and_save(lambda operations: operations.set_options(decode_text(argv[2]), words))
+        self._operate(operations.set_options, decode_text(argv[2]), words)
+        return self._ok_if_saved()
 
     def config(self, client: Session, argv: list[bytes]) -> bytes:
         if client.server.settings.compat_mode.sentinel_config_takes_many:
             return self._config_of_many(client, argv)
         word = argv[2].lower()
         if word == b"set" and len(argv) == 5:
-            return self._operate_and_save(
-                lambda operations: operations.set_global(decode_text(argv[3]), decode_text(argv[4]))
-            )
+            self._operate(operations.set_global, decode_text(argv[3]), decode_text(argv[4]))
+            return self._ok_if_saved()
         if word == b"get" and len(argv) == 4:
-            options = global_options(self._adapter.state).items()
+            options = operations.global_options(self._adapter.state).items()
             return _map(client, [pair for pair in options if matches(argv[3], pair[0].encode(), ignore_case=True)])
         raise CommandError(b"ERR Only SENTINEL CONFIG GET <option> / SET <option> <value> are supported.")
 
@@ -282,12 +263,13 @@ class SentinelCommands:
         """Do SENTINEL CONFIG with several options, among them loglevel."""
         word = argv[2].lower()
         if word == b"set" and len(argv) >= 5:
-            changes = self._adapter.engine.operations.checked_globals([decode_text(each) for each in argv[3:]])
+            changes = operations.checked_globals(self._ctx, [decode_text(each) for each in argv[3:]])
             if "loglevel" in changes:
                 client.server.config.set([(b"loglevel", encode_text(changes.pop("loglevel")))])
-            return self._operate_and_save(lambda operations: operations.set_globals(changes))
+            self._operate(operations.set_globals, changes)
+            return self._ok_if_saved()
         if word == b"get":
-            options = global_options(self._adapter.state) | {"loglevel": client.server.settings.loglevel}
+            options = operations.global_options(self._adapter.state) | {"loglevel": client.server.settings.loglevel}
             names = [
                 name for pattern in argv[3:] for name in options if matches(pattern, name.encode(), ignore_case=True)
             ]
@@ -305,7 +287,7 @@ class SentinelCommands:
         if argv[2].lower() == b"refuse-peers":  # Not in Redis: the counterpart of DEBUG FAULT REFUSE-PEERS.
             self._adapter.refuse_peers(frozenset(map(parse_integer, argv[3:])))
             return OK
-        self._operate(lambda operations: operations.set_timings([decode_text(word) for word in argv[2:]]))
+        self._operate(operations.set_timings, [decode_text(word) for word in argv[2:]])
         return OK
 
     def simulate_failure(self, client: Session, argv: list[bytes]) -> bytes:
@@ -328,8 +310,11 @@ class SentinelCommands:
 
 
 def _map(client: Session, fields: Iterable[Field]) -> bytes:
-    """Encode fields as a map of strings."""
-    return client.encoder.map([bulk(encode_text(str(part))) for field in fields for part in field])
+    return client.encoder.map(_strings(fields))
+
+
+def _strings(fields: Iterable[Field]) -> list[bytes]:
+    return [bulk(encode_text(str(part))) for field in fields for part in field]
 
 
 def quorum_report(usable: int, master: Master) -> tuple[bool, bytes]:

@@ -19,7 +19,7 @@ from cluster.base.settings import Settings, decode_text, encode_text
 from cluster.node.config.live import Config
 from cluster.node.monitoring.log import Log
 from cluster.node.sentinel import configuration
-from cluster.sentinel import directives, info
+from cluster.sentinel import directives, info, operations
 from cluster.sentinel.effects import LookUp
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import SentinelState
@@ -82,23 +82,24 @@ steps = st.one_of(
 
 
 def perform(engine: SentinelEngine, step: tuple[Any, ...], directory: Path) -> None:
-    operations = engine.operations
     match step:
         case ("monitor", name, host, port):
-            operations.monitor(name, host, port, 1)
+            operations.monitor(engine.ctx, name, host, port, 1)
         case ("set", *words):
-            operations.set_options("m", words)
+            operations.set_options(engine.ctx, "m", words)
         case ("script", option):
             script = directory / 'a "script"'
             script.touch(0o700)
-            operations.set_options("m", [option, str(script)])
+            operations.set_options(engine.ctx, "m", [option, str(script)])
             script.unlink()
         case ("global", option, value):
-            operations.set_global(option, value)
+            operations.set_global(engine.ctx, option, value)
         case ("resolved", host, ip):
             engine.resolved(host, ip, 0)
         case ("replica", host, port):
-            info.receive(engine.ctx, operations.master("m"), encode_text(f"slave0:ip={host},port={port}"))
+            info.receive(
+                engine.ctx, engine.state.masters["m"], encode_text(f"slave0:ip={host},port={port}")
+            )
         case ("hello", host, port, run_id, master_host, epoch):
             engine.hello_received(f"{host},{port},{run_id},{epoch},m,{master_host},6379,{epoch}", 0)
 
@@ -166,4 +167,4 @@ def test_an_announced_host_that_cannot_work_is_refused(tmp_path: Path, host: str
     engine, _ = start(path)
     assert not engine.state.announce_ip
     with pytest.raises(CommandError, match="Invalid value"):
-        engine.operations.set_global("announce-ip", host)
+        operations.set_global(engine.ctx, "announce-ip", host)

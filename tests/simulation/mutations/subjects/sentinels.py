@@ -107,7 +107,7 @@ MUTATIONS = [
     Mutation(
         "sentinel-answers-before-it-saves",
         "cluster/node/sentinel/commands.py",
-        "        self._adapter.perform(engine.take())\n        leader =",
+        "        self._adapter.perform(self._ctx.take())\n        leader =",
         "        leader =",
         "a vote leaves before it is on disk",
         "sentinel-crashes",
