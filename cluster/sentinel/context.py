@@ -10,7 +10,7 @@ import attrs
 
 from cluster.sentinel.effects import Effect, Event, Level, Log, LookUp, SaveConfig
 from cluster.sentinel.scripts import ScriptQueue
-from cluster.sentinel.state import Address, Instance, SentinelState, master_of, type_name
+from cluster.sentinel.state import Address, Instance, Master, SentinelState, master_of, type_name
 
 
 class AddressError(Exception):
@@ -67,6 +67,13 @@ class Context:
     def event_about(self, level: Level, name: str, instance: Instance, rest: str = "") -> None:
         """Report an event whose text begins with the description of an instance."""
         self.event(level, name, self.describe(instance) + rest, instance)
+
+    def enter_epoch(self, epoch: int, master: Master) -> None:
+        """Adopt an epoch if it is later. It is saved before a vote or a config epoch in it is sent."""
+        if epoch > self.state.current_epoch:
+            self.state.current_epoch = epoch
+            self.needs_save = True
+            self.event(Level.WARNING, "+new-epoch", str(epoch), master)
 
     def describe(self, instance: Instance) -> str:
         """Return ``<type> <name> <ip> <port>`` and, unless it is a master, ``@ <master> <ip> <port>``."""

@@ -30,10 +30,7 @@ LISTENING_MS: Final = 5000
 def vote(ctx: Context, master: Master, epoch: int, candidate: str) -> None:
     """Vote for a candidate, unless this Sentinel knows a later epoch, or has or may have voted in that one."""
     state = ctx.state
-    if epoch > state.current_epoch:
-        state.current_epoch = epoch
-        ctx.needs_save = True
-        ctx.event(Level.WARNING, "+new-epoch", str(epoch), master)
+    ctx.enter_epoch(epoch, master)
     has_forgotten = state.forgotten_epoch is None or epoch <= state.forgotten_epoch
     if master.leader_epoch < epoch == state.current_epoch and not has_forgotten:
         master.leader = candidate
@@ -49,15 +46,6 @@ def end_listening(ctx: Context, started_ms: int) -> None:
     """Allow votes again, in later epochs than those that the other Sentinels have sent since the start."""
     if ctx.state.forgotten_epoch is None and ctx.age_ms(started_ms) >= LISTENING_MS:
         ctx.state.forgotten_epoch = ctx.state.current_epoch
-
-
-def _count(master: Master, epoch: int) -> Counter[str]:
-    """Count the votes of the other Sentinels."""
-    return Counter(
-        sentinel.leader
-        for sentinel in master.sentinels.values()
-        if sentinel.leader is not None and sentinel.leader_epoch == epoch
-    )
 
 
 def _needed(master: Master) -> int:
@@ -81,7 +69,8 @@ def is_split(ctx: Context, master: Master, epoch: int) -> bool:
 
 def cast_votes(ctx: Context, master: Master, *, epoch: int) -> Counter[str]:
     """Return the number of votes for each candidate in an epoch. This Sentinel votes first, if it has not yet."""
-    votes = _count(master, epoch)
+    others = master.sentinels.values()
+    votes = Counter(each.leader for each in others if each.leader is not None and each.leader_epoch == epoch)
     favourite = votes.most_common(1)[0][0] if votes else ctx.state.my_id
     vote(ctx, master, epoch, favourite)
     if master.leader is not None and master.leader_epoch == epoch:

@@ -38,8 +38,7 @@ HANDOVER_GRACE_MS: Final = 3000
 
 def start(ctx: Context, master: Master, *, is_forced: bool = False, must_coordinate: bool = False) -> None:
     """Begin a failover in a new epoch. ``is_forced``: an operator requests it."""
-    ctx.state.current_epoch += 1
-    ctx.needs_save = True  # Votes are requested in this epoch. It becomes the config epoch of the new master.
+    ctx.enter_epoch(ctx.state.current_epoch + 1, master)  # It becomes the config epoch of the new master.
     master.failover_epoch = ctx.state.current_epoch
     master.flags |= Flag.FAILOVER_IN_PROGRESS
     if is_forced:
@@ -47,7 +46,6 @@ def start(ctx: Context, master: Master, *, is_forced: bool = False, must_coordin
     tries_to_coordinate = is_forced and not must_coordinate and not ctx.fails_over_like_redis
     master.is_coordinated = must_coordinate or tries_to_coordinate
     master.plain_request_ms = ctx.now_ms if tries_to_coordinate else None
-    ctx.event(Level.WARNING, "+new-epoch", str(ctx.state.current_epoch), master)
     ctx.event_about(Level.WARNING, "+try-failover", master)
     master.failover_start_ms = ctx.now_ms + ctx.rng.randrange(election.DESYNC_MS)
     _enter(ctx, master, FailoverState.WAIT_START)
@@ -498,11 +496,5 @@ def _detect_end(ctx: Context, master: Master) -> None:
 def finish(ctx: Context, master: Master) -> None:
     """Monitor the promoted replica as the master."""
     new = master.address if master.promoted is None else master.promoted.address
-    shown = ctx.state.shown
-    ctx.event(
-        Level.WARNING,
-        "+switch-master",
-        f"{master.name} {shown(master.address)} {master.address.port} {shown(new)} {new.port}",
-        master,
-    )
+    instances.report_switch(ctx, master, ctx.state.shown(new), new.port)
     instances.move_master(ctx, master, new)

@@ -34,10 +34,7 @@ def receive(ctx: Context, payload: str, origin: Origin) -> None:
     if origin is Origin.CLIENT and _could_disclose_own_password(ctx, master, message):
         return
     sentinel = _sender(ctx, master, message)
-    if message.current_epoch > ctx.state.current_epoch:
-        ctx.state.current_epoch = message.current_epoch
-        ctx.needs_save = True
-        ctx.event(Level.WARNING, "+new-epoch", str(message.current_epoch), master)
+    ctx.enter_epoch(message.current_epoch, master)
     if sentinel is None:
         return
     if message.config_epoch == master.config_epoch:
@@ -120,10 +117,8 @@ def _resolve_collision(ctx: Context, master: Master, message: Hello) -> None:
     if master.config_epoch == 0 or ctx.is_at(mine, message.master_host, message.master_port):
         return
     if (ctx.state.shown(mine), mine.port) > (message.master_host, message.master_port):
-        ctx.state.current_epoch += 1
+        ctx.enter_epoch(ctx.state.current_epoch + 1, master)
         master.config_epoch = ctx.state.current_epoch
-        ctx.needs_save = True
-        ctx.event(Level.WARNING, "+new-epoch", str(ctx.state.current_epoch), master)
         links.send_hello_to_all(ctx, master)
 
 
@@ -135,12 +130,7 @@ def _take_over_configuration(ctx: Context, master: Master, sender: OtherSentinel
         return
     ctx.event_about(Level.WARNING, "+config-update-from", sender)
     old = master.address
-    ctx.event(
-        Level.WARNING,
-        "+switch-master",
-        f"{master.name} {ctx.state.shown(old)} {old.port} {message.master_host} {message.master_port}",
-        master,
-    )
+    instances.report_switch(ctx, master, message.master_host, message.master_port)
     try:
         new = ctx.address(message.master_host, message.master_port)
     except AddressError:

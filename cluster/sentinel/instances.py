@@ -136,6 +136,11 @@ def reset_master(ctx: Context, master: Master, *, keeps_sentinels: bool = False)
     master.role_reported_ms = now_ms
 
 
+def report_switch(ctx: Context, master: Master, new_host: str, new_port: int) -> None:
+    old = f"{ctx.state.shown(master.address)} {master.address.port}"
+    ctx.event(Level.WARNING, "+switch-master", f"{master.name} {old} {new_host} {new_port}", master)
+
+
 def move_master(ctx: Context, master: Master, address: Address) -> None:
     """Monitor the master at a new address. The server at the old address is a replica, once it is up again."""
     replicas = [replica.address for replica in master.replicas.values() if not replica.address.is_same(address)]
@@ -197,17 +202,8 @@ def set_down_after(master: Master, milliseconds: int) -> None:
 def run_reconfiguration_script(ctx: Context, master: Master, role: str, old: Address, new: Address) -> None:
     """Queue the script that tells clients the master's new address. ``role`` is ``leader`` or ``observer``."""
     if master.client_reconfig_script:
-        shown = ctx.state.shown
-        ctx.scripts.schedule(
-            master.client_reconfig_script,
-            master.name,
-            role,
-            "start",
-            shown(old),
-            str(old.port),
-            shown(new),
-            str(new.port),
-        )
+        addresses = [word for each in (old, new) for word in (ctx.state.shown(each), str(each.port))]
+        ctx.scripts.schedule(master.client_reconfig_script, master.name, role, "start", *addresses)
 
 
 def note_new_ip(ctx: Context, hostname: str) -> None:

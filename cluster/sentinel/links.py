@@ -17,7 +17,6 @@ from cluster.sentinel.effects import Close, Open, Request, RequestKind, Send
 from cluster.sentinel.state import (
     Address,
     Connection,
-    ConnectionKind,
     DataInstance,
     Flag,
     Instance,
@@ -57,10 +56,10 @@ def reconnect(ctx: Context, instance: Instance) -> None:
             owner.hello_is_pending = False
         if isinstance(instance, DataInstance):
             instance.info_is_pending = False
-        link.commands = _open(ctx, instance, ConnectionKind.COMMANDS)
+        link.commands = _open(ctx, instance, "cmd")
         ping(ctx, instance)
     if isinstance(instance, DataInstance) and link.pubsub is None:
-        link.pubsub = _open(ctx, instance, ConnectionKind.PUBSUB)
+        link.pubsub = _open(ctx, instance, "pubsub")
         _send_on(ctx, link.pubsub, instance, RequestKind.SUBSCRIBE, "SUBSCRIBE", hello_message.CHANNEL)
 
 
@@ -83,13 +82,13 @@ def _is_about_to_be_replaced(ctx: Context, instance: Instance) -> bool:
     return abs(ctx.age_ms(link.refused_since_ms) - instance.down_after_ms) <= ctx.state.timings.ping_period
 
 
-def _open(ctx: Context, instance: Instance, kind: ConnectionKind) -> Connection:
-    connection = Connection(instance.link, kind, ctx.now_ms)
+def _open(ctx: Context, instance: Instance, name_suffix: str) -> Connection:
+    connection = Connection(instance.link, ctx.now_ms)
     ctx.emit(Open(connection, instance.address.ip, instance.address.port, instance.address.hostname))
     credentials = _credentials(ctx, instance)
     if credentials:
         _send_on(ctx, connection, instance, RequestKind.IGNORED, "AUTH", *credentials)
-    name = f"sentinel-{ctx.state.my_id[:8]}-{kind.value}"
+    name = f"sentinel-{ctx.state.my_id[:8]}-{name_suffix}"
     _send_on(ctx, connection, instance, RequestKind.IGNORED, "CLIENT", "SETNAME", name)
     return connection
 

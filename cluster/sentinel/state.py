@@ -61,13 +61,6 @@ class FailoverState(enum.IntEnum):
     UPDATE_CONFIG = 6
 
 
-class ConnectionKind(enum.Enum):
-    """The two connections of a link. The value is part of the name that CLIENT SETNAME sets."""
-
-    COMMANDS = "cmd"
-    PUBSUB = "pubsub"
-
-
 @attrs.frozen
 class Address:
     """The address of an instance. ``hostname`` is the configured text, ``ip`` its address, or empty if unresolved."""
@@ -87,7 +80,6 @@ class Connection:
     """One connection of a link. The record exists from the request to connect until the connection is closed."""
 
     link: Link
-    kind: ConnectionKind
     opened_ms: int
     local_ip: str = ""
     """This Sentinel's address on the connection, or empty until the connection is up."""

@@ -106,7 +106,9 @@ class SentinelAdapter:
             case Send():
                 self._connections.send(effect)
             case Event():
-                self._report(effect)
+                self._log(effect.level, f"{effect.name} {effect.text}")
+                if effect.level is not Level.DEBUG:
+                    self.server.channels.publish(effect.name.encode(), encode_text(effect.text))
             case Log():
                 self._log(effect.level, effect.text)
             case Open():
@@ -134,21 +136,19 @@ class SentinelAdapter:
         log = self.server.log
         (log.debug, log.verbose, log.notice, log.warning)[level](text)
 
-    def _report(self, event: Event) -> None:
-        """Log an event and publish it on its channel."""
-        self._log(event.level, f"{event.name} {event.text}")
-        if event.level is not Level.DEBUG:
-            self.server.channels.publish(event.name.encode(), encode_text(event.text))
-
     async def _look_up(self, hostname: str) -> None:
-        self.perform(self.engine.resolved(hostname, await look_up(hostname), clock.monotonic_ms()))
+        try:
+            found = await trio.socket.getaddrinfo(hostname, None, type=trio.socket.SOCK_STREAM)
+        except (OSError, ValueError):
+            found = []
+        self.perform(self.engine.resolved(hostname, str(found[0][4][0]) if found else "", clock.monotonic_ms()))
 
     def after_look_up(self, client: Session, hostname: str, action: Callable[[], bytes]) -> None:
         """Block a client until a host name is looked up. Then call ``action`` and send its reply."""
         self.server.sessions.block(client, BlockedState("lookup", None, lambda: None))
 
         async def look_up_and_answer() -> None:
-            self.perform(self.engine.resolved(hostname, await look_up(hostname), clock.monotonic_ms()))
+            await self._look_up(hostname)
             try:
                 reply = action()
             except CommandError as refusal:
@@ -191,12 +191,3 @@ class SentinelAdapter:
                 self.perform(self.engine.tick(clock.monotonic_ms()))
             except Exception:
                 self.server.report_exception()
-
-
-async def look_up(hostname: str) -> str:
-    """Return the first address of a host name, or an empty string if there is none."""
-    try:
-        found = await trio.socket.getaddrinfo(hostname, None, type=trio.socket.SOCK_STREAM)
-    except (OSError, ValueError):
-        return ""
-    return str(found[0][4][0]) if found else ""

@@ -40,24 +40,15 @@ class _Channel:
     has_unsent: trio.Event = attrs.field(factory=trio.Event)
 
 
+@attrs.define(eq=False)
 class InstanceConnections:
-    """The connections of one Sentinel to its instances."""
-
-    def __init__(
-        self,
-        engine: SentinelEngine,
-        perform: Callable[[list[Effect]], None],
-        nursery: trio.Nursery,
-        connect: Callable[[str, int, str], Awaitable[socket.socket]],
-        report_exception: Callable[[], None],
-    ) -> None:
-        self._engine = engine
-        self._perform = perform
-        self._nursery = nursery
-        self._connect = connect
-        self._report_exception = report_exception
-        self._channels: dict[Connection, _Channel] = {}
-        self._refused_ports: frozenset[int] = frozenset()
+    _engine: SentinelEngine
+    _perform: Callable[[list[Effect]], None]
+    _nursery: trio.Nursery
+    _connect: Callable[[str, int, str], Awaitable[socket.socket]]
+    _report_exception: Callable[[], None]
+    _channels: dict[Connection, _Channel] = attrs.field(factory=dict)
+    _refused_ports: frozenset[int] = frozenset()
 
     def open(self, effect: Open) -> None:
         """Start to connect in the background."""

@@ -10,16 +10,7 @@ from typing import Final
 
 from cluster.base.resp.info_text import safe_item
 from cluster.sentinel.context import Context
-from cluster.sentinel.state import (
-    DataInstance,
-    Flag,
-    Instance,
-    Master,
-    OtherSentinel,
-    Replica,
-    SentinelState,
-    type_name,
-)
+from cluster.sentinel.state import DataInstance, Flag, Instance, Master, OtherSentinel, Replica, type_name
 
 Field = tuple[str, object]
 
@@ -110,7 +101,7 @@ def info_fields(ctx: Context) -> Iterator[Field]:
     yield "sentinel_total_tilt", state.tilt_count
     yield "sentinel_running_scripts", ctx.scripts.running
     yield "sentinel_scripts_queue_length", len(ctx.scripts.jobs)
-    yield "sentinel_simulate_failure_flags", _failure_flags(state)
+    yield "sentinel_simulate_failure_flags", state.crashes_after_election + 2 * state.crashes_after_promotion
     for number, master in enumerate(state.masters.values()):
         address = f"{state.shown(master.address)}:{master.address.port}"
         yield (
@@ -123,7 +114,3 @@ def info_fields(ctx: Context) -> Iterator[Field]:
 def status_of(master: Master) -> str:
     """Return the status of a master in INFO."""
     return "odown" if master.flags & Flag.O_DOWN else "sdown" if master.flags & Flag.S_DOWN else "ok"
-
-
-def _failure_flags(state: SentinelState) -> int:
-    return int(state.crashes_after_election) + 2 * int(state.crashes_after_promotion)
