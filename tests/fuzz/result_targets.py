@@ -11,12 +11,12 @@ import msgspec
 
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import RESP2
+from cluster.extensions.search.cluster.shard import QUERIES
 from cluster.extensions.search.expressions import compile_expression
 from cluster.extensions.search.index import Index
 from cluster.extensions.search.pacing import finished
 from cluster.extensions.search.parts import Budget, Part
 from cluster.extensions.search.requests import encode_value
-from cluster.extensions.search.result_commands import parse_request
 from cluster.extensions.search.schema import parse_definition
 from cluster.extensions.search.values import Row
 from tests.fuzz.target import MANY, Target
@@ -62,7 +62,7 @@ def request_target() -> Target:
         argv = [b"FT.SEARCH" if command == b"S" else b"FT.AGGREGATE", b"i", b"*", *options, b"TIMEOUT", b"0"]
         if any(word.upper() == b"WITHCURSOR" for word in argv):
             return b""  # A cursor needs a server.
-        request = parse_request(argv, definition)
+        request = QUERIES[argv[0].upper()](argv, definition)
         part = finished(request.run(index, database, None, Budget(), is_only_shard=not travels))
         if travels:
             part = msgspec.msgpack.decode(msgspec.msgpack.encode(part), type=Part)

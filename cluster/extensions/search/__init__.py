@@ -3,8 +3,7 @@
 ``commands/modules.py`` declares the commands, and a node imports this package on first use.
 
 - Commands: ``commands``, ``result_commands``, ``configuration``, ``description``, ``permissions``.
-- Index maintenance: ``catalog`` (start here), ``schema``, ``follower``, ``extraction``, ``reading``, ``progress``,
-  ``needs``.
+- Index maintenance: ``catalog`` (start here), ``schema``, ``follower``, ``extraction``, ``reading``, ``progress``.
 - Data structures: ``index``, ``structures``, ``texts``, ``vectors``, ``serial_dict``, ``arrays``, ``numpy_import``.
 - Tokenising: ``words``, ``letters``.
 - Query evaluation: ``query``, ``matching``, ``hits``, ``visibility``, ``scorers``, ``batches``.

@@ -148,7 +148,7 @@ class Aggregate(Request):
             raise CommandError(b"Property `%b` not loaded nor in schema" % name[:128])
         if field and is_json and self._loads_all and not field.is_sortable and isinstance(step, Apply | Filter):
             raise CommandError(b"Property `%b` not loaded nor in pipeline" % name[:128])  # LOAD * gives only `$`.
-        shows_matches = is_json and self._dialect >= 3 and not any(isinstance(each, Group) for each in self._steps)
+        shows_matches = is_json and self.dialect >= 3 and not any(isinstance(each, Group) for each in self._steps)
         self._sources[name] = source_of(self.definition, name, as_sorted=not (self._loads_all or shows_matches))
 
     def _partial_result(self, iterator: HitIterator, loader: Loader, is_only_shard: bool) -> Work[Part]:

@@ -114,7 +114,7 @@ class Catalog:
 
     def follower(self, name: bytes, database: Database, refusal: bytes = UNKNOWN_INDEX) -> Follower:
         """Return the index with this name or alias, complete or not. Raises CommandError(refusal)."""
-        follower = self._named(name)
+        follower = self.named(name)
         if follower is None or database is not self._database:
             raise CommandError(refusal)
         return follower
@@ -123,7 +123,7 @@ class Catalog:
         """Like :meth:`follower`, but with the error that a query gets."""
         return self.follower(name, database, b"%b: no such index" % name[:128])
 
-    def _named(self, name: bytes) -> Follower | None:
+    def named(self, name: bytes) -> Follower | None:
         return self.followers.get(self.aliases.get(name, name))
 
     def index_of(self, name: bytes) -> Index | None:
@@ -154,21 +154,12 @@ class Catalog:
             budget.renew_time()
         return (yield from work)
 
-    def wait_until_built(
-        self,
-        client: Session,
-        name: bytes,
-        needs_build: Callable[[Follower], bool] = lambda _follower: True,
-        wait_ms: int | None = WAIT_MS,
-    ) -> bool:
-        """Postpone the client's request while it needs a build of the index, and return True if it was postponed.
+    def wait_until_built(self, client: Session, follower: Follower, wait_ms: int | None = WAIT_MS) -> bool:
+        """Postpone the client's request until a running build ends, and return True if it was postponed.
 
         If the build follows a load, the client gets a refusal after ``wait_ms``. Raises the refusal as a CommandError
         if the client cannot wait.
         """
-        follower = self._named(name)
-        if follower is None or client.db is not self._database or not (follower.is_building and needs_build(follower)):
-            return False
         if not may_block(client):
             self._build_up_to(follower, SMALL_BUILD_COST)
             if not self.build_now(follower, BORROWED_US):

@@ -2,8 +2,6 @@
 
 A master of Redis sends its replicas variants that tolerate a repetition, such as FT._CREATEIFNX. Its append-only files
 have them too.
-
-A ``Follower`` holds one index and keeps it up to date with the keyspace.
 """
 
 from __future__ import annotations
@@ -17,7 +15,6 @@ from cluster.base.resp.encode import OK, array, bulk, bulk_array
 from cluster.extensions.search.catalog import catalog_of, postpone
 from cluster.extensions.search.cluster.routes import count_shards, needs_other_shards, on_all_nodes, purge_shards
 from cluster.extensions.search.description import counters_of, describe, usage_of
-from cluster.extensions.search.follower import Follower
 from cluster.extensions.search.permissions import may_use
 from cluster.extensions.search.schema import Definition, parse_definition, with_fields
 from cluster.extensions.search.visibility import admits_of
@@ -92,24 +89,21 @@ def ft_drop(client: Session, argv: list[bytes]) -> bytes | None:
     return _drop(client, argv, deletes=not _has_option(argv, b"KEEPDOCS"))
 
 
-def _lacks_keys(follower: Follower) -> bool:
-    return follower.lacks_keys
-
-
 def _drop(client: Session, argv: list[bytes], *, deletes: bool) -> bytes | None:
     """Drop an index. Many documents go in steps before it, each a run of this request.
 
     The index stays until the last step. So a document that a client writes after the index is gone is never deleted.
     """
-    catalog, name = catalog_of(client.server), argv[1]
-    follower = catalog.follower(name, client.db, _NO_INDEX_TO_DROP)
+    catalog = catalog_of(client.server)
+    follower = catalog.follower(argv[1], client.db, _NO_INDEX_TO_DROP)
     if deletes and needs_other_shards(client):
         purge_shards(client, follower.definition, ft_dropindex)
         return None
     admits = admits_of(client.db)
     # The stream and the append-only file can neither wait nor get a refusal.
-    if deletes and not client.is_master_link and catalog.wait_until_built(client, name, _lacks_keys, None):
-        return None
+    if deletes and follower.lacks_keys and not client.is_master_link:
+        if catalog.wait_until_built(client, follower, None):
+            return None
     client.db.keyspace.begin_write()
     if deletes and not may_block(client):
         catalog.drop_with_documents(follower, admits)

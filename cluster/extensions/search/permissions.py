@@ -28,7 +28,7 @@ def _named_at(server: Server, argv: list[bytes], position: int, permission: int 
     catalog = server.search
     if catalog is None or position >= len(argv):
         return []
-    follower = catalog.followers.get(catalog.aliases.get(argv[position], argv[position]))
+    follower = catalog.named(argv[position])
     return [] if follower is None else [(position, prefix, permission) for prefix in follower.definition.prefixes]
 
 

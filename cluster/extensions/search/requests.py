@@ -24,6 +24,7 @@ from cluster.extensions.search.values import Row, Value, number_text
 from cluster.extensions.search.walk import HitIterator
 
 if TYPE_CHECKING:
+    from cluster.extensions.search.follower import Follower
     from cluster.extensions.search.hits import Hits
     from cluster.extensions.search.index import Index
     from cluster.store.keyspace.database import Database
@@ -59,7 +60,7 @@ class Request(abc.ABC):
             raise CommandError(b"The request has more than %d arguments" % ARGUMENTS_MAX)
         self.definition = definition
         self.timeout_ms = TIMEOUT_MS_MAX
-        self._dialect = 1
+        self.dialect = 1
         self._params: dict[bytes, bytes] = {}
         self._options: dict[str, Any] = {}
         args = ArgumentReader(argv[3:])
@@ -67,12 +68,8 @@ class Request(abc.ABC):
             word = args.take()
             if not (self._parse_option(word.upper(), args) or self._parse_common_option(word.upper(), args)):
                 raise CommandError(b"Unknown argument `%b`" % word[:128])
-        self._query = parse_query(argv[2], definition, self._params, self._dialect, Options(**self._options))
+        self._query = parse_query(argv[2], definition, self._params, self.dialect, Options(**self._options))
         self._nearest = None if self._query.knn is None else self._query.knn.count
-
-    @property
-    def dialect(self) -> int:
-        return self._dialect
 
     @property
     def needs_all_scores(self) -> bool:
@@ -92,8 +89,8 @@ class Request(abc.ABC):
         elif option == b"TIMEOUT":
             self.timeout_ms = min(args.integer(option) or TIMEOUT_MS_MAX, TIMEOUT_MS_MAX)
         elif option == b"DIALECT":
-            self._dialect = args.integer(option)
-            if not 1 <= self._dialect <= 4:
+            self.dialect = args.integer(option)
+            if not 1 <= self.dialect <= 4:
                 raise CommandError(b"DIALECT requires a non negative integer >=1 and <= 4")
         elif option in _UNSUPPORTED:
             raise CommandError(b"%b is not supported" % option)
@@ -107,6 +104,10 @@ class Request(abc.ABC):
     def fields_read(self) -> set[bytes]:
         """Return the names of the fields for which the request may use the index."""
         return set(self._query.fields)
+
+    def needs_build(self, follower: Follower) -> bool:
+        """Return whether the result would be incomplete now. After FT.ALTER, that is so only with a new field."""
+        return follower.lacks_keys or bool(follower.new_fields and follower.new_fields & self.fields_read())
 
     def _parse_params(self, args: list[bytes]) -> None:
         if not args or len(args) % 2:
@@ -131,7 +132,7 @@ class Request(abc.ABC):
         )
         if budget.spend():
             yield
-        loader = Loader(index, database, self.definition.is_json, self._dialect >= 3, budget)
+        loader = Loader(index, database, self.definition.is_json, self.dialect >= 3, budget)
         return (yield from self._partial_result(iterator, loader, is_only_shard))
 
     @abc.abstractmethod

@@ -5,29 +5,16 @@ A ``Follower`` holds one index and keeps it up to date with the keyspace.
 
 from __future__ import annotations
 
-from functools import partial
-
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import OK
-from cluster.extensions.search.aggregating import Aggregate
 from cluster.extensions.search.catalog import catalog_of
 from cluster.extensions.search.cluster.routes import dependencies_of, needs_other_shards, query_shards
+from cluster.extensions.search.cluster.shard import QUERIES
 from cluster.extensions.search.configuration import with_defaults
-from cluster.extensions.search.needs import needs_build
-from cluster.extensions.search.requests import Request
-from cluster.extensions.search.schema import ArgumentReader, Definition
-from cluster.extensions.search.searching import Search
-from cluster.extensions.search.tag_values import TagValues
+from cluster.extensions.search.schema import ArgumentReader
 from cluster.extensions.search.visibility import admits_of
 from cluster.store.sessions.arguments import parse_integer
 from cluster.store.sessions.session import Session
-
-
-def parse_request(argv: list[bytes], definition: Definition) -> Request:
-    """Parse FT.SEARCH, FT.AGGREGATE or FT.TAGVALS. Raises CommandError."""
-    if argv[0].upper() == b"FT.TAGVALS":
-        return TagValues(argv, definition)
-    return Search(argv, definition) if argv[0].upper() == b"FT.SEARCH" else Aggregate(argv, definition)
 
 
 def ft_search(client: Session, argv: list[bytes]) -> bytes | None:
@@ -45,12 +32,12 @@ def ft_tagvals(client: Session, argv: list[bytes]) -> bytes | None:
 def _answer(client: Session, argv: list[bytes]) -> bytes | None:
     catalog, argv = catalog_of(client.server), with_defaults(argv, client.server.settings)
     follower = catalog.queried(argv[1], client.db)
-    request = parse_request(argv, follower.definition)
+    request = QUERIES[argv[0]](argv, follower.definition)
     follower.dialects.add(request.dialect)
     if needs_other_shards(client):
         query_shards(client, argv, request)
         return None
-    if catalog.wait_until_built(client, argv[1], partial(needs_build, argv)):
+    if request.needs_build(follower) and catalog.wait_until_built(client, follower):
         return None
     definition, index = catalog.find(argv[1], client.db)
     return catalog.queries.reply(

@@ -10,9 +10,9 @@ import msgspec
 import pytest
 
 from cluster.base import clock
+from cluster.extensions.search.cluster.shard import QUERIES
 from cluster.extensions.search.pacing import finished
 from cluster.extensions.search.parts import Budget, Part
-from cluster.extensions.search.result_commands import parse_request
 from tests.support.sessions import HarnessClient, ServerHarness
 
 BLOB = struct.pack("<f", 4.25)
@@ -148,7 +148,7 @@ def over_shards(bench: ServerHarness, client: HarnessClient, line: str, shards: 
     assert bench.server.search is not None
     argv, database = words_of(line), client.session.db
     definition, index = bench.server.search.find(argv[1], database)
-    request, parts = parse_request(argv, definition), []
+    request, parts = QUERIES[argv[0].upper()](argv, definition), []
     for shard in shards:
         work = request.run(index, database, lambda key, own=int(shard): int(key[2:]) % 3 == own, Budget())  # type: ignore[misc]
         part = finished(work)

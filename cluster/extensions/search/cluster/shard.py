@@ -26,7 +26,6 @@ from cluster.extensions.search.catalog import catalog_of
 from cluster.extensions.search.cluster.messages import ShardRequest, ShardResponse, encode_part, to_bitmap, to_bits
 from cluster.extensions.search.description import counters_of
 from cluster.extensions.search.follower import Follower
-from cluster.extensions.search.needs import needs_build
 from cluster.extensions.search.pacing import Work
 from cluster.extensions.search.parts import Budget
 from cluster.extensions.search.permissions import may_use
@@ -50,6 +49,11 @@ if TYPE_CHECKING:
 PURGE: Final = b"FT._PURGE"
 """The command in a shard request that deletes documents."""
 INFO: Final = b"FT.INFO"
+QUERIES: Final[dict[bytes, type[Request]]] = {
+    b"FT.SEARCH": Search,
+    b"FT.AGGREGATE": Aggregate,
+    b"FT.TAGVALS": TagValues,
+}
 PURGED_AT_ONCE: Final = 1000
 
 
@@ -90,21 +94,17 @@ def answer(server: Server, request: ShardRequest, budget: Budget) -> Work[ShardR
     """Return this node's answer."""
     state, database = server.cluster, server.keyspace.databases[0]
     assert state is not None
-    follower = catalog_of(server).followers.get(request.argv[1])
+    catalog, command = catalog_of(server), request.argv[0]
+    follower = catalog.followers.get(request.argv[1])
     if follower is None or not is_about(request, follower):
         return ShardResponse(obstacle=b"lacks the index, or has another definition of it")
     slots = _served(server, request)
-    if request.argv[0] == PURGE:
+    if command == PURGE:
         pauses = server.pauses
         slots &= 0 if pauses.holds_writes() else ~(pauses.paused_slots | pauses.slots_under_way())
     obstacle = b"does not serve them now"
     if not slots:
         return ShardResponse(obstacle=obstacle)
-    if _needs_build(request, follower):
-        location = f" on master {state.myself.ip}:{state.myself.port}".encode(errors="replace")
-        return ShardResponse(
-            building=refusal_for(follower, location), follows_load=catalog_of(server).progress.follows_load(follower)
-        )
     admits, lost = _admits(server, request, slots), 0
     covered: dict[int, list[bytes]] = {}
 
@@ -116,19 +116,23 @@ def answer(server: Server, request: ShardRequest, budget: Budget) -> Work[ShardR
         return {slot: target.node_id for slot, target in state.migrating.items() if (slots & ~lost) >> slot & 1}
 
     try:
-        if (kind := _QUERIES.get(request.argv[0])) is None:
-            part = _PARTS[request.argv[0]](server, follower, request.argv, admits)
+        query = QUERIES[command](request.argv, follower.definition) if command in QUERIES else None
+        if (command == PURGE and follower.lacks_keys) or (query is not None and query.needs_build(follower)):
+            location = f" on master {state.myself.ip}:{state.myself.port}".encode(errors="replace")
+            refusal = refusal_for(follower, location)
+            return ShardResponse(building=refusal, follows_load=catalog.progress.follows_load(follower))
+        if query is not None:
+            definition, index = catalog.find(follower.definition.name, database)
+            work = _query(query, index, database, admits, budget, lambda: lost or migrating_now())
+            part, covered = yield from watched(catalog.after_expiry(definition.name, work, budget), note_lost_slots)
+        elif command == INFO:
+            part = msgspec.msgpack.encode((state.myself.node_id, counters_of(follower)))
+        elif catalog.delete_some(follower, PURGED_AT_ONCE, admits):
+            part = b""
         else:
-            definition, index = catalog_of(server).find(follower.definition.name, database)
-            work = _query(
-                kind(request.argv, definition), index, database, admits, budget, lambda: lost or migrating_now()
-            )
-            work = catalog_of(server).after_expiry(definition.name, work, budget)
-            part, covered = yield from watched(work, note_lost_slots)
+            return ShardResponse(has_more=True)
     except CommandError as failure:
         return ShardResponse(error=failure.message)
-    if part is None:
-        return ShardResponse(has_more=True)
     migrating = migrating_now()
     unfinished = lost | sum(1 << slot for slot in migrating)
     covered_keys = [key for slot in migrating for key in database.table.slot_keys(slot, -1) if key in follower.index]
@@ -145,12 +149,6 @@ def _first_slice(work: Work[ShardResponse]) -> ShardResponse:
         return response
     work.close()
     return ShardResponse(is_long=True)
-
-
-def _needs_build(request: ShardRequest, follower: Follower) -> bool:
-    if request.argv[0] == PURGE:
-        return follower.lacks_keys
-    return request.argv[0] != INFO and needs_build(request.argv, follower)
 
 
 Admits = Callable[[bytes], bool]
@@ -185,27 +183,6 @@ def _query(
     return part, covered
 
 
-def _info(server: Server, follower: Follower, _argv: list[bytes], _admits: Admits) -> bytes:
-    assert server.cluster is not None
-    return msgspec.msgpack.encode((server.cluster.myself.node_id, counters_of(follower)))
-
-
-def _purge(server: Server, follower: Follower, _argv: list[bytes], admits: Admits) -> bytes | None:
-    """Delete some documents. Return None if there may be more."""
-    return b"" if catalog_of(server).delete_some(follower, PURGED_AT_ONCE, admits) else None
-
-
-_QUERIES: Final[dict[bytes, type[Request]]] = {
-    b"FT.SEARCH": Search,
-    b"FT.AGGREGATE": Aggregate,
-    b"FT.TAGVALS": TagValues,
-}
-_PARTS: Final[dict[bytes, Callable[[Server, Follower, list[bytes], Admits], bytes | None]]] = {
-    INFO: _info,
-    PURGE: _purge,
-}
-
-
 def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
     """Handle FT._PART and FT._PURGE, whose argument is an encoded ``ShardRequest``."""
     server = client.server
@@ -215,7 +192,7 @@ def ft__part(client: Session, argv: list[bytes]) -> bytes | None:
         request = msgspec.msgpack.decode(argv[1], type=ShardRequest)
     except msgspec.DecodeError:
         raise CommandError(errors.SYNTAX) from None
-    is_known = len(request.argv) >= 3 and (request.argv[0] in _QUERIES or request.argv[0] in _PARTS)
+    is_known = len(request.argv) >= 3 and request.argv[0] in (*QUERIES, INFO, PURGE)
     if not is_known or command_for(request) != client.last_command.upper():
         raise CommandError(errors.SYNTAX)
     is_purge = request.argv[0] == PURGE
