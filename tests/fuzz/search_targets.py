@@ -27,7 +27,7 @@ def queries_target() -> Target:
     def run(data: bytes, text: bytes, dialect: int) -> list[bytes]:
         options = Options(scorer=(b"BM25STD", b"TFIDF", b"DISMAX")[crc32(data) % 3])
         query = parse_query(text, index.definition, _PARAMS, dialect, options)
-        return sorted(finished(index.find(query).ranking(MANY)))
+        return sorted(finished(finished(index.search(query)).ranking(MANY)))
 
     def parse(data: bytes) -> object:
         return len(run(data, data, 2))
@@ -40,7 +40,7 @@ def queries_target() -> Target:
             listed = run(data, data, 2)
             options = Options(in_keys=(b"a",))
             query = parse_query(data, index.definition, _PARAMS, 2, options)
-            assert query.knn or list(index.find(query).keys()) == [key for key in listed if key == b"a"]
+            assert query.knn or list(finished(index.search(query)).keys()) == [key for key in listed if key == b"a"]
 
     samples = (
         b'hello -"hello worlds" | ~@t|u:(wor* *ld %%helo%%)',

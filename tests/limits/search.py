@@ -13,6 +13,7 @@ import pytest
 from cluster.base.errors import CommandError
 from cluster.extensions.search import matching, runs
 from cluster.extensions.search.index import Index
+from cluster.extensions.search.pacing import finished
 from cluster.extensions.search.query import parse_query
 from cluster.extensions.search.schema import parse_definition
 from tests.extensions.search import test_cluster as search_cluster
@@ -30,7 +31,7 @@ def refused_query(name: str, text: bytes, **smaller_limits: int) -> None:
             index.put(b"%d" % number, {b"t": [b"word%d" % number]})
         module = runs if "STEPS_MAX" in smaller_limits else matching
         with patch.dict(vars(module), smaller_limits), pytest.raises(CommandError) as refusal:
-            index.find(parse_query(text, index.definition, {b"p": b"x" * MIB}, 2))
+            finished(index.search(parse_query(text, index.definition, {b"p": b"x" * MIB}, 2)))
         assert refusal.value.message.startswith(error_in(name).encode())
 
 

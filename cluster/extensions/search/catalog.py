@@ -16,8 +16,8 @@ A ``Follower`` holds one index and keeps it up to date with the keyspace.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -280,17 +280,17 @@ class Catalog:
             self.remove_alias(alias)
         for name, words in wanted.items():
             if name not in self.followers or self.followers[name].definition.words != words:
-                self._try(name, partial(self._define_by, words))
+                with self._skipping_on_error(name):
+                    self.build_first(self.define(parse_definition(list(words))))
         for alias, name in aliases.items():
             if name in self.followers and alias not in self.aliases and alias not in self.followers:
-                self._try(alias, partial(self.set_alias, alias, name))
+                with self._skipping_on_error(alias):
+                    self.set_alias(alias, name)
 
-    def _define_by(self, words: Sequence[bytes]) -> None:
-        self.build_first(self.define(parse_definition(list(words))))
-
-    def _try(self, name: bytes, action: Callable[[], None]) -> None:
+    @contextmanager
+    def _skipping_on_error(self, name: bytes) -> Iterator[None]:
         try:
-            action()
+            yield
         except CommandError as refusal:
             self._server.log.warning(f"Skipping the search index {name[:128]!r}: {refusal.message!r}")
         except Exception:

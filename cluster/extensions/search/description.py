@@ -36,7 +36,7 @@ def counters_of(follower: Follower) -> dict[bytes, float]:
     return {
         b"num_docs": len(index),
         b"max_doc_id": index.last_id,
-        b"num_terms": index.term_count,
+        b"num_terms": len(index.vocabulary.field_counts),
         b"num_records": index.record_count,
         b"inverted_sz_mb": sum(each.memory_bytes for field, each in parts if field.vector is None) / _MEGABYTE,
         b"vector_index_sz_mb": sum(each.memory_bytes for field, each in parts if field.vector) / _MEGABYTE,

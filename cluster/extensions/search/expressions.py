@@ -11,7 +11,7 @@ import attrs
 
 from cluster.base.errors import CommandError
 from cluster.extensions.search.functions import FUNCTIONS, OPERATORS
-from cluster.extensions.search.values import Value, is_true
+from cluster.extensions.search.values import Value
 
 TOKENS_MAX: Final = 1024
 DEPTH_MAX: Final = 64
@@ -98,7 +98,7 @@ class _Parser:
         if kind == "sign":
             inner = self._operand(depth + 1)
             if token == b"!":
-                return lambda row: float(not is_true(inner(row)))
+                return lambda row: float(not inner(row))
             return _chain(lambda _: 0.0, [(token, inner)])
         if kind == "property":
             return _property(self._name(token))
@@ -137,7 +137,7 @@ class _Parser:
         if name == b"exists" and len(arguments) == 1:
             return _exists(arguments[0])
         if name == b"case" and len(arguments) == 3:
-            return lambda row: arguments[1 if is_true(arguments[0](row)) else 2](row)
+            return lambda row: arguments[1 if arguments[0](row) else 2](row)
         if name not in FUNCTIONS or not FUNCTIONS[name][1] <= len(arguments) <= FUNCTIONS[name][2]:
             raise CommandError(b"Invalid number of arguments for function '%b'" % name)
         function = FUNCTIONS[name][0]
@@ -176,9 +176,9 @@ def _chain(first: Evaluate, rest: list[tuple[bytes, Evaluate]]) -> Evaluate:
         value = first(row)
         for sign, operand in rest:
             if sign == b"&&":
-                value = float(is_true(value) and is_true(operand(row)))
+                value = float(bool(value and operand(row)))
             elif sign == b"||":
-                value = float(is_true(value) or is_true(operand(row)))
+                value = float(bool(value or operand(row)))
             else:
                 value = OPERATORS[sign](value, operand(row))
         return value

@@ -15,7 +15,7 @@ from cluster.extensions.documents.paths import compile_path
 from cluster.extensions.search.expressions import MissingProperty, compile_expression
 from cluster.extensions.search.reading import MISSING, hash_fields, json_root, matches
 from cluster.extensions.search.schema import LANGUAGES, Definition, Field, FieldType, Values
-from cluster.extensions.search.values import Value, is_true
+from cluster.extensions.search.values import Value
 from cluster.store.keyspace.database import Database
 from cluster.store.sessions.arguments import read_double
 
@@ -60,14 +60,10 @@ def _vector(elements: list[Any]) -> list[Any]:
     return elements
 
 
-def _truth(value: bool) -> bytes:
-    return b"true" if value else b"false"
-
-
 _FROM_JSON: Final[dict[tuple[FieldType, type], Callable[[Any], object]]] = {
     (FieldType.TEXT, str): str.encode,
     (FieldType.TAG, str): str.encode,
-    (FieldType.TAG, bool): _truth,
+    (FieldType.TAG, bool): lambda value: b"true" if value else b"false",
     (FieldType.NUMERIC, int): float,
     (FieldType.NUMERIC, float): float,
     (FieldType.GEO, str): lambda text: _geo_point(text.encode()),
@@ -174,7 +170,7 @@ class Extractor:
                 is_number = field is not None and field.kind is FieldType.NUMERIC
                 row[name] = _number(value) if is_number and isinstance(value, bytes) else value
         try:
-            return is_true(self._filter.evaluate(row))
+            return bool(self._filter.evaluate(row))
         except MissingProperty:
             return False
 

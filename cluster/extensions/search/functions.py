@@ -13,6 +13,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, Final, TypeAlias
 
 from cluster.base.errors import CommandError
+from cluster.base.settings import decode_text, encode_text
 from cluster.extensions.search.values import Value, compare, number_or_none, number_text
 from cluster.store.keyspace.geohash import distance_m
 
@@ -193,12 +194,7 @@ def _geodistance(*values: Value) -> Value:
 
 
 def _in_case(change: Callable[[str], str]) -> Callable[[Value], Value]:
-    def run(value: Value) -> Value:
-        if not isinstance(value, bytes):
-            return None
-        return change(_string(value).decode(errors="surrogateescape")).encode(errors="surrogateescape")
-
-    return run
+    return lambda value: encode_text(change(decode_text(_string(value)))) if isinstance(value, bytes) else None
 
 
 FUNCTIONS: Final[dict[bytes, tuple[Callable[..., Value], int, float]]] = {

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from itertools import islice, pairwise, repeat
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from cluster.extensions.search.matching import Clause, VectorRange
 from cluster.extensions.search.numpy_import import ranks_with_numpy
@@ -33,7 +33,7 @@ class Hits:
     """
 
     def __init__(
-        self, index: Index, query: Query, admits: Callable[[bytes], bool] | None, check_time: Callable[[], None]
+        self, index: Index, query: Query, admits: Callable[[bytes], bool] | None, check_time: Callable[[], object]
     ) -> None:
         self._index = index
         self._query = query
@@ -141,13 +141,9 @@ class Hits:
             self._by_key = {each.key: each for each in self._documents}
         return self._by_key[key]
 
-    def values(self, key: bytes, name: bytes) -> Sequence[Any]:
-        """Return what the index has for a field of a hit."""
-        return self.document(key).value(self._index.field_ids[name])
-
     def matching_words(self, key: bytes, name: bytes) -> set[str]:
         """Return the words in a text field of a hit that the query asks for, also by their stems."""
-        entries = self.values(key, name)
+        entries = self.document(key).value(self._index.field_ids[name])
         found: set[str] = set()
         for terms in self._search.texts:
             self._search.check_time()

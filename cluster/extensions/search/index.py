@@ -15,9 +15,10 @@ from weakref import WeakSet
 from xxhash import xxh3_128_digest
 
 from cluster.base.errors import CommandError
+from cluster.base.settings import decode_text, encode_text
 from cluster.extensions.search.hits import Hits
 from cluster.extensions.search.numpy_import import ranks_with_numpy
-from cluster.extensions.search.pacing import Work, finished
+from cluster.extensions.search.pacing import Work
 from cluster.extensions.search.query import Query
 from cluster.extensions.search.schema import Definition, Field, FieldType
 from cluster.extensions.search.structures import (
@@ -32,7 +33,7 @@ from cluster.extensions.search.structures import (
     geohash_of,
 )
 from cluster.extensions.search.texts import Text, Texts, Vocabulary
-from cluster.extensions.search.words import decoded, encoded, entries_of, tags_of, word_count
+from cluster.extensions.search.words import entries_of, tags_of, word_count
 from cluster.store.keyspace.block_dict import BlockDict, GrowingDict, with_room
 
 LARGE_DOCUMENTS: Final = 1000
@@ -106,10 +107,6 @@ class Index:
         return map(attrgetter("key"), self.by_number)
 
     @property
-    def term_count(self) -> int:
-        return len(self.vocabulary.field_counts)
-
-    @property
     def record_count(self) -> int:
         return sum(structure.record_count for structure in self.structures)
 
@@ -124,18 +121,12 @@ class Index:
     # Reading ------------------------------------------------------------------------------------------------
 
     def search(
-        self, query: Query, admits: Callable[[bytes], bool] | None = None, check_time: Callable[[], None] = lambda: None
+        self, query: Query, admits: Callable[[bytes], bool] | None = None, check_time: Callable[[], object] = lambda: 0
     ) -> Work[Hits]:
         """Return the documents that match, as far as ``admits`` accepts their keys. Raises CommandError."""
         hits = Hits(self, query, admits, check_time)
         yield from hits.match()
         return hits
-
-    def find(
-        self, query: Query, admits: Callable[[bytes], bool] | None = None, check_time: Callable[[], None] = lambda: None
-    ) -> Hits:
-        """Search without a pause."""
-        return finished(self.search(query, admits, check_time))
 
     def newer_than(self, number: int) -> list[Document]:
         return list(takewhile(lambda document: document.number > number, reversed(self.by_number)))[::-1]
@@ -185,13 +176,10 @@ class Index:
         if self.text_field_ids and len(self.documents) == LARGE_DOCUMENTS:
             ranks_with_numpy()  # Begin its import before a query needs it.
 
-    def remove(self, key: bytes) -> bool:
-        """Remove a key, and return whether the index had it."""
-        old = self.documents.get(key)
-        if old is not None:
+    def remove(self, key: bytes) -> None:
+        if (old := self.documents.get(key)) is not None:
             self._replace(old, _NO_DOCUMENT, dict.fromkeys(range(len(self.structures)), ()))
             discard(self.documents, key)
-        return old is not None
 
     def _prepared(
         self, field_ids: list[int], values: Mapping[bytes, Sequence[Any]], language: str
@@ -218,7 +206,7 @@ class Index:
         """Return the value by which a field sorts. Redis keeps the text of a hash in lower case."""
         value: bytes | float | None = next(iter(values.get(field.name, ())), None)
         keeps_case = self.definition.is_json or field.is_unnormalized or field.is_case_sensitive
-        return encoded(decoded(value).lower()) if isinstance(value, bytes) and not keeps_case else value
+        return encode_text(decode_text(value).lower()) if isinstance(value, bytes) and not keeps_case else value
 
     def _replace(self, old: Document, new: Document, prepared: Mapping[int, Sequence[Any]]) -> None:
         """Put one document in the place of another. The new one inherits the fields that are not prepared."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from cluster.base.settings import decode_text, encode_text
+
 
 def caseless(text: str) -> str:
     """Return the form in which texts are equal whatever their case.
@@ -14,6 +16,4 @@ def caseless(text: str) -> str:
 
 def caseless_bytes(text: bytes) -> bytes:
     """Return the same for UTF-8. Other bytes stay as they are."""
-    if text.isascii():
-        return text.lower()
-    return caseless(text.decode("utf-8", "surrogateescape")).encode("utf-8", "surrogateescape")
+    return text.lower() if text.isascii() else encode_text(caseless(decode_text(text)))

@@ -61,8 +61,8 @@ def row_bytes(row: Row) -> int:
 class Budget:
     """The time and the memory that are left to a request."""
 
-    def __init__(self, timeout_ms: int = TIMEOUT_MS_MAX, *, slice_ms: float = math.inf) -> None:
-        self.timeout_ms = timeout_ms
+    def __init__(self, *, slice_ms: float = math.inf) -> None:
+        self.timeout_ms = TIMEOUT_MS_MAX
         self.used_bytes = 0
         self.used_ms = 0
         """The time of all time slices up to the last pause."""
@@ -83,10 +83,6 @@ class Budget:
         if now_ms - self._origin_ms > self.timeout_ms:
             raise CommandError(b"Timeout limit was reached")
         return now_ms >= self._pause_ms
-
-    def check(self) -> None:
-        """Raise CommandError if the time is used up."""
-        self.spend()
 
     def new_list(self) -> list[Any]:
         """Return an empty list that nothing uses after the request."""

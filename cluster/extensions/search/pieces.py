@@ -5,11 +5,11 @@ from __future__ import annotations
 import heapq
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from cluster.extensions.search.pacing import Work
 from cluster.extensions.search.parts import Budget
-from cluster.extensions.search.values import Value, order_of
+from cluster.extensions.search.values import Value, sort_key
 
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -63,13 +63,8 @@ def listed(items: Iterable[Item], budget: Budget) -> Work[list[Item]]:
 def ordered(
     items: list[Item], value_of: Callable[[Item], Value], descends: bool, budget: Budget
 ) -> Work[Iterator[Item]]:
-    """Return the items lazily, in the order of ``sort_by``."""
-    last = (0,) if descends else (5,)
-
-    def key(item: Item) -> tuple[Any, ...]:
-        value = value_of(item)
-        return last if value is None else order_of(value)
-
+    """Return the items lazily, sorted by their values. Ties keep their order."""
+    key = sort_key(value_of, descends)
     if len(items) <= BATCH:
         return iter(sorted(items, key=key, reverse=descends))
     runs: list[list[Item]] = []

@@ -15,9 +15,10 @@ from typing import Final, NamedTuple
 import attrs
 
 from cluster.base.errors import CommandError
+from cluster.base.settings import encode_text
 from cluster.extensions.search import matching, words
 from cluster.extensions.search.matching import Intersection, Plan, Terms, Union, nothing
-from cluster.extensions.search.schema import LANGUAGES, Definition, Field, FieldType
+from cluster.extensions.search.schema import LANGUAGES, Definition, Field, FieldType, error_about
 from cluster.extensions.search.scorers import SCORERS, Scorer
 from cluster.extensions.search.structures import on_the_map
 from cluster.extensions.search.words import LETTER, WORD, Pattern, folded, unescaped
@@ -121,7 +122,7 @@ def parse_query(
     scorer = SCORERS.get((options.scorer or b"BM25STD").upper())
     if scorer is None:
         is_known = (options.scorer or b"").upper() == b"HAMMING"
-        raise _error(b"SCORER %b is not supported" if is_known else b"No such scorer %b", options.scorer or b"")
+        raise error_about(b"SCORER %b is not supported" if is_known else b"No such scorer %b", options.scorer or b"")
     parser = _Parser(definition, params, dialect, options)
     plan, knn = parser.query(text)
     if parser.boosts_conditions:
@@ -133,10 +134,6 @@ def parse_query(
     if len(plans) > 1:
         plan = partial(Intersection, plans)
     return Query(plan, scorer, knn, tuple(parser.distance_names), frozenset(parser.fields))
-
-
-def _error(text: bytes, *parts: bytes) -> CommandError:
-    return CommandError(text % tuple(part[:128].replace(b"\r", b" ").replace(b"\n", b" ") for part in parts))
 
 
 def _joined(plans: Sequence[Plan | None], join: Callable[[list[Plan]], Plan]) -> Plan | None:
@@ -225,7 +222,7 @@ class _Parser:
         return self._take()
 
     def _refusal(self, reason: bytes = b"Syntax error") -> CommandError:
-        return _error(b"%b at offset %b near %b", reason, b"%d" % self._offset, self._near)
+        return error_about(b"%b at offset %b near %b", reason, b"%d" % self._offset, self._near)
 
     def _need_dialect_2(self) -> None:
         if self._is_dialect_1:
@@ -238,7 +235,7 @@ class _Parser:
     def _parameter(self, word: bytes) -> bytes:
         self._need_dialect_2()
         if (value := self._params.get(word[1:])) is None:
-            raise _error(b"No such parameter `%b`", word[1:])
+            raise error_about(b"No such parameter `%b`", word[1:])
         return value
 
     def _value(self, word: bytes, *, is_tag: bool = False) -> bytes:
@@ -254,7 +251,7 @@ class _Parser:
         text = self._value(word[len(sign) :])
         if not _NUMBER.fullmatch(text):
             if b"$" in word:
-                raise _error(b"Invalid numeric value (%b) for parameter `%b`", text, word.partition(b"$")[2])
+                raise error_about(b"Invalid numeric value (%b) for parameter `%b`", text, word.partition(b"$")[2])
             raise self._refusal()
         return -float(text) if sign == b"-" else float(text)
 
@@ -376,9 +373,9 @@ class _Parser:
             elif name == b"inorder" and value.lower() in (b"true", b"false", b"1", b"0"):
                 closeness["is_ordered"] = value.lower() in (b"true", b"1")
             elif name in (b"weight", b"slop", b"inorder"):
-                raise _error(b"Invalid value (%b) for `%b`", value, name)
+                raise error_about(b"Invalid value (%b) for `%b`", value, name)
             elif name != b"phonetic":
-                raise _error(b"Invalid attribute %b", name)
+                raise error_about(b"Invalid attribute %b", name)
             elif value.lower() not in (b"false", b"0"):
                 raise CommandError(b"$phonetic is not supported")
         if closeness:
@@ -407,7 +404,7 @@ class _Parser:
             return _words(fields, term)
         if not term:
             return self._empty(fields)
-        if words.encoded(term) in self._stop_words:
+        if encode_text(term) in self._stop_words:
             return None
         stemmed = [field for field in fields if field.is_stemmed and not self._options.verbatim]
         if not stemmed:
@@ -450,7 +447,7 @@ class _Parser:
         if is_tag and self._kind in ("quoted", "*"):
             is_open_before = self._skip("*")
             term = folded(unescaped(self._expect("quoted")[1:-1], is_tag=True), tag_field)
-            return _term_or_affix(term, is_open_before, self._skip("*"))
+            return words.affix(term, is_open_before=is_open_before, is_open_after=self._skip("*"))
         parts = [self._expect("word")]
         while is_tag and self._kind == "word":
             parts.append(self._take())
@@ -460,7 +457,7 @@ class _Parser:
         if any(part.startswith(b"*") or _ends_with_star(part) for part in parts):
             raise self._refusal()
         term = folded(b" ".join([self._value(part, is_tag=is_tag) for part in parts]), tag_field)
-        return _term_or_affix(term, is_open_before, is_open_after)
+        return words.affix(term, is_open_before=is_open_before, is_open_after=is_open_after)
 
     def _tags(self, field: Field | None) -> Plan | None:
         fields = [] if field is None else [field]
@@ -488,7 +485,7 @@ class _Parser:
             field = self._field(token["missing"], None)
             assert field is not None
             if not field.indexes_missing:
-                raise _error(b"'ismissing' requires field '%b' to be defined with 'INDEXMISSING'", field.name)
+                raise error_about(b"'ismissing' requires field '%b' to be defined with 'INDEXMISSING'", field.name)
             plan = partial(matching.missing, field.name)
         else:
             low, high = (form.replace(b"%b", token["operand"]) for form in _COMPARISONS[token["operator"]])
@@ -509,7 +506,7 @@ class _Parser:
         arguments = self._arguments()
         operator = arguments[0].upper() if arguments else b""
         if operator in _SHAPE_OPERATORS:
-            raise _error(b"%b is not supported: it needs GEOSHAPE", operator)
+            raise error_about(b"%b is not supported: it needs GEOSHAPE", operator)
         if operator == b"VECTOR_RANGE" and len(arguments) == 3:
             return self._vector_range(name, *arguments[1:])
         if len(arguments) == 4:
@@ -565,9 +562,9 @@ class _Parser:
         name = attributes.pop(_YIELD, default)
         if name is not None:
             if name in self._definition.by_name:
-                raise _error(b"Property `%b` already exists in schema", name)
+                raise error_about(b"Property `%b` already exists in schema", name)
             if name in self.distance_names:
-                raise _error(b"Property `%b` specified more than once", name)
+                raise error_about(b"Property `%b` specified more than once", name)
             self.distance_names[name] = None
         return name
 
@@ -601,13 +598,8 @@ class _Parser:
             attributes[option] = self._value(word)
         name = self._distance_name(attributes, b"__%b_score" % field)
         if attributes:
-            raise _error(b"Error parsing vector similarity parameters: Invalid option %b", next(iter(attributes)))
+            raise error_about(b"Error parsing vector similarity parameters: Invalid option %b", next(iter(attributes)))
         return Knn(int(min(count, 2**62)), name or b"", field, blob)
-
-
-def _term_or_affix(term: str, is_open_before: bool, is_open_after: bool) -> str | Pattern:
-    is_open = is_open_before or is_open_after
-    return words.affix(term, is_open_before=is_open_before, is_open_after=is_open_after) if is_open else term
 
 
 def _ends_with_star(word: bytes) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Hashable, Iterable
+from operator import itemgetter
 from random import Random
 from typing import Any, Final, TypeAlias
 
@@ -14,7 +15,7 @@ from cluster.extensions.search.pacing import Work
 from cluster.extensions.search.parts import Budget
 from cluster.extensions.search.pieces import in_batches, listed, ordered
 from cluster.extensions.search.schema import ArgumentReader
-from cluster.extensions.search.values import Row, Value, identity_of, number_or_none, sort_by
+from cluster.extensions.search.values import Row, Value, identity_of, number_or_none, sort_key
 
 SAMPLE_MAX: Final = 1000
 
@@ -158,7 +159,7 @@ def _quantile(share: float | None) -> Callable[[list[Any], Random], Value]:
 
 def _first_by(name: bytes, source: bytes, by: bytes, descends: bool) -> Reducer:
     def first(pairs: list[Any]) -> list[Any]:
-        return sort_by(pairs, lambda pair: pair[0], descends)[:1]
+        return sorted(pairs, key=sort_key(itemgetter(0), descends), reverse=descends)[:1]
 
     return Reducer(
         name,

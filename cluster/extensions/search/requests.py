@@ -127,9 +127,8 @@ class Request(abc.ABC):
     ) -> Work[Part]:
         """Return one shard's partial result. ``is_only_shard`` means that there is no other shard, which saves work."""
         budget.timeout_ms = self.timeout_ms
-        self.iterator = iterator = HitIterator(
-            (yield from paced(index.search(self._query, admits, budget.check), budget)), budget
-        )
+        hits = yield from paced(index.search(self._query, admits, budget.spend), budget)
+        self.iterator = iterator = HitIterator(hits, budget)
         if budget.spend():
             yield
         loader = Loader(index, database, self.definition.is_json, self.dialect >= 3, budget)

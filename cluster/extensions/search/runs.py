@@ -27,7 +27,7 @@ _Item = TypeVar("_Item")
 class Search:
     """One run of a query."""
 
-    def __init__(self, index: Index, scorer: Scorer, check_time: Callable[[], None]) -> None:
+    def __init__(self, index: Index, scorer: Scorer, check_time: Callable[[], object]) -> None:
         self.index = index
         self.scorer = scorer
         self.check_time = check_time

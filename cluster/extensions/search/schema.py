@@ -124,7 +124,8 @@ class Definition:
         return {field.name: field for field in self.fields}
 
 
-def _error(text: bytes, *args: bytes) -> CommandError:
+def error_about(text: bytes, *args: bytes) -> CommandError:
+    """Return an error that quotes words of the request, shortened and on one line."""
     return CommandError(text % tuple(word[:128].replace(b"\r", b" ").replace(b"\n", b" ") for word in args))
 
 
@@ -142,7 +143,7 @@ class ArgumentReader:
 
     def take(self, option: bytes = b"") -> bytes:
         if not self._rest:
-            raise _error(b"Bad arguments for %b: Expected an argument, but none provided", option)
+            raise error_about(b"Bad arguments for %b: Expected an argument, but none provided", option)
         return self._rest.pop()
 
     def accept(self, word: bytes) -> bool:
@@ -163,7 +164,7 @@ def _number(word: bytes, option: bytes, *, is_whole: bool = False) -> float:
     except ValueError:
         number = math.nan
     if not 0 <= number < math.inf or b"_" in word or (is_whole and not (word.isdigit() and len(word) <= 20)):
-        raise _error(b"Bad arguments for %b: Could not convert argument to expected type", option)
+        raise error_about(b"Bad arguments for %b: Could not convert argument to expected type", option)
     return number
 
 
@@ -193,7 +194,7 @@ def _score(args: ArgumentReader) -> float:
 def _separator(args: ArgumentReader) -> bytes:
     word = args.take(b"SEPARATOR")
     if len(word) != 1:
-        raise _error(b"Tag separator must be a single character. Got `%b`", word)
+        raise error_about(b"Tag separator must be a single character. Got `%b`", word)
     return word
 
 
@@ -257,24 +258,23 @@ def _vector(args: ArgumentReader) -> Vector:
         raise CommandError(b"Bad arguments for vector similarity algorithm: Unknown argument")
     pairs = args.counted(b"vector similarity number of parameters")
     if len(pairs) % 2:
-        raise _error(
-            b"Bad number of arguments for vector similarity index: got %b but expected even number as algorithm"
-            b" parameters should be submitted as named arguments",
-            b"%d" % len(pairs),
+        raise CommandError(
+            b"Bad number of arguments for vector similarity index: got %d but expected even number as algorithm"
+            b" parameters should be submitted as named arguments" % len(pairs)
         )
     given = dict(zip(map(bytes.upper, pairs[::2]), pairs[1::2], strict=True))
     for name, word in given.items():
         subject = b"vector similarity %b index %b" % (algorithm, name)
         if name not in _MANDATORY and name not in _TUNING[algorithm]:
-            raise _error(b"Bad arguments for algorithm %b: %b", algorithm, name)
+            raise error_about(b"Bad arguments for algorithm %b: %b", algorithm, name)
         if name not in _CHOICES:
             _number(word, subject, is_whole=name != b"EPSILON")
         elif word.upper() not in _CHOICES[name]:
-            raise _error(b"Bad arguments for %b: Unknown argument", subject)
+            raise error_about(b"Bad arguments for %b: Unknown argument", subject)
     for name in _MANDATORY:
         if name not in given:
             text = b"Missing mandatory parameter: cannot create %b index without specifying %b argument"
-            raise _error(text, algorithm, name)
+            raise error_about(text, algorithm, name)
     element_type, dimensions, metric = (given.pop(name).upper().decode() for name in _MANDATORY)
     if not 1 <= int(dimensions) <= MAX_DIMENSIONS:
         raise CommandError(b"Bad arguments for vector similarity index DIM: it must be from 1 to %d" % MAX_DIMENSIONS)
@@ -282,18 +282,16 @@ def _vector(args: ArgumentReader) -> Vector:
 
 
 def _field(args: ArgumentReader, is_json: bool) -> Field:
-    name = path = args.take()
-    if args.peek() == b"AS":
-        args.take()
-        name = args.take(b"AS")
+    path = args.take()
+    name = args.take(b"AS") if args.accept(b"AS") else path
     if not args:
-        raise _error(b"Field `%b` does not have a type", name)
+        raise error_about(b"Field `%b` does not have a type", name)
     if args.peek() == b"GEOSHAPE":
         raise CommandError(b"GEOSHAPE is not supported")
     try:
         kind = FieldType(args.take().upper())
     except ValueError:
-        raise _error(b"Invalid field type for field `%b`", name) from None
+        raise error_about(b"Invalid field type for field `%b`", name) from None
     given: dict[str, Any] = {"separator": b"," if kind is FieldType.TAG and not is_json else b""}
     if kind is FieldType.VECTOR:
         given["vector"] = _vector(args)
@@ -304,7 +302,7 @@ def _field(args: ArgumentReader, is_json: bool) -> Field:
         raise CommandError(b"PHONETIC is not supported")
     field = Field(name, path, kind, **given)
     if field.indexes_missing and not field.is_indexed:
-        raise _error(b"Field `%b` cannot be defined with both `NOINDEX` and `INDEXMISSING`", name)
+        raise error_about(b"Field `%b` cannot be defined with both `NOINDEX` and `INDEXMISSING`", name)
     return field
 
 
@@ -315,7 +313,7 @@ def _fields(args: ArgumentReader, is_json: bool) -> tuple[Field, ...]:
     while args:
         field = _field(args, is_json)
         if fields.setdefault(field.name, field) is not field:
-            raise _error(b"Duplicate field in schema - %b", field.name)
+            raise error_about(b"Duplicate field in schema - %b", field.name)
         if len(fields) > MAX_FIELDS:
             raise CommandError(b"Schema is limited to %d fields" % MAX_FIELDS)
     return tuple(fields.values())
@@ -338,7 +336,7 @@ def parse_definition(arguments: list[bytes]) -> Definition:
             attribute, read = _INDEX_OPTIONS[option]
             given[attribute] = read(args)
         else:
-            raise _error(b"%b is not supported" if option in _UNSUPPORTED else b"Unknown argument `%b`", word)
+            raise error_about(b"%b is not supported" if option in _UNSUPPORTED else b"Unknown argument `%b`", word)
     args.take()
     fields = _fields(args, given.get("is_json", False))
     return Definition(arguments[0], fields, tuple(arguments), hints=frozenset(hints), **given)
@@ -349,5 +347,5 @@ def with_fields(definition: Definition, arguments: list[bytes]) -> Definition:
     if not arguments:
         raise CommandError(b"No fields provided")
     if arguments[0].upper() in _FIELD_OPTIONS[definition.fields[-1].kind]:
-        raise _error(b"The field `%b` has the name of an option", arguments[0])
+        raise error_about(b"The field `%b` has the name of an option", arguments[0])
     return parse_definition([*definition.words, *arguments])

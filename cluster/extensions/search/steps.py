@@ -18,7 +18,7 @@ from cluster.extensions.search.pacing import Work
 from cluster.extensions.search.parts import Budget, row_bytes
 from cluster.extensions.search.pieces import BATCH, listed, ordered
 from cluster.extensions.search.reducers import Reducer
-from cluster.extensions.search.values import Row, Value, identity_of, is_true, size_of
+from cluster.extensions.search.values import Row, Value, identity_of, size_of
 
 GROUPS_OF_ROW_MAX: Final = 10_000
 
@@ -50,7 +50,7 @@ class Filter:
         for row in rows:
             if budget.spend():
                 yield
-            if is_true(self.expression.evaluate(row)):
+            if self.expression.evaluate(row):
                 kept.append(row)
         return kept
 

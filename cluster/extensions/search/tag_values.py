@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import bulk
+from cluster.base.settings import encode_text
 from cluster.extensions.search.pacing import Work
 from cluster.extensions.search.parts import Budget, Entry, Part
 from cluster.extensions.search.pieces import in_batches, listed, ordered
 from cluster.extensions.search.requests import Request
 from cluster.extensions.search.schema import ArgumentReader, Definition, FieldType
-from cluster.extensions.search.words import encoded
 
 if TYPE_CHECKING:
     from cluster.extensions.search.loading import Loader
@@ -43,7 +43,7 @@ class TagValues(Request):
         tags: set[str] = set()
         values = (document.value(field_id) for document in iterator.hits.documents())
         yield from in_batches(values, lambda batch: tags.update(*batch), loader.budget)
-        return Part(len(tags), (yield from listed((Entry({}, encoded(tag)) for tag in tags), loader.budget)))
+        return Part(len(tags), (yield from listed((Entry({}, encode_text(tag)) for tag in tags), loader.budget)))
 
     def finish(self, parts: list[Part], client: Session, budget: Budget, *, is_only_shard: bool = False) -> Work[bytes]:
         tags: set[bytes] = set()

@@ -34,11 +34,6 @@ def number_text(number: float, digits: int = 12) -> bytes:
     return b"%.*g" % (digits, number)
 
 
-def is_true(value: Value) -> bool:
-    """Return False for null, 0, the empty string and the empty list."""
-    return bool(value)
-
-
 def compare(left: Value, right: Value) -> int:
     """Return -1, 0 or 1. Beside a number, a string counts as a number; raises CommandError if it is none."""
     if isinstance(left, float) != isinstance(right, float) and None not in (left, right):
@@ -60,11 +55,10 @@ def order_of(value: Value) -> tuple[Any, ...]:
     return (0,) if value is None else (4, *map(order_of, value))
 
 
-def sort_by(items: list[Item], value_of: Callable[[Item], Value], descends: bool) -> list[Item]:
-    """Return the items in the order of their values. Ties keep their order, and null comes last in both directions."""
-    present = [item for item in items if value_of(item) is not None]
-    present.sort(key=lambda item: order_of(value_of(item)), reverse=descends)
-    return present + [item for item in items if value_of(item) is None]
+def sort_key(value_of: Callable[[Item], Value], descends: bool) -> Callable[[Item], tuple[Any, ...]]:
+    """Return the key for a sort by the items' values, in which null comes last in both directions."""
+    last = (0,) if descends else (5,)
+    return lambda item: last if (value := value_of(item)) is None else order_of(value)
 
 
 def identity_of(value: Value) -> Hashable:

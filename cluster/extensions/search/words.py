@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import snowballstemmer
 
+from cluster.base.settings import decode_text
 from cluster.extensions.search.letters import caseless, caseless_bytes
 from cluster.extensions.search.schema import Field
 
@@ -38,14 +39,6 @@ _ESCAPE: Final = re.compile(rb"\\(.)", re.DOTALL)
 _TAG_ESCAPE: Final = re.compile(rb"\\(?!%b(?<!_))(.)" % LETTER, re.DOTALL)
 
 
-def decoded(text: bytes) -> str:
-    return text.decode("utf-8", "surrogateescape")
-
-
-def encoded(text: str) -> bytes:
-    return text.encode("utf-8", "surrogateescape")
-
-
 def unescaped(text: bytes, *, is_tag: bool = False) -> bytes:
     """Remove the backslashes that escape. In a tag, a backslash before a letter or digit is an ordinary character."""
     return (_TAG_ESCAPE if is_tag else _ESCAPE).sub(rb"\1", text) if b"\\" in text else text
@@ -55,15 +48,15 @@ def words_of(text: bytes, stop_words: frozenset[bytes]) -> list[str]:
     """Return the words of a text, without the stop words."""
     text = caseless_bytes(text)
     if b"\\" in text:
-        return [decoded(word) for word in map(unescaped, _WORDS.findall(text)) if word not in stop_words]
-    blanked = decoded(text.translate(_BLANKS))
+        return [decode_text(word) for word in map(unescaped, _WORDS.findall(text)) if word not in stop_words]
+    blanked = decode_text(text.translate(_BLANKS))
     found = blanked.split() if text.isascii() else filter(None, blanked.split(" "))  # Other blanks are letters.
     return list(filterfalse(_decoded_set(stop_words).__contains__, found))
 
 
 @lru_cache(maxsize=16)
 def _decoded_set(words: frozenset[bytes]) -> frozenset[str]:
-    return frozenset(map(decoded, words))
+    return frozenset(map(decode_text, words))
 
 
 @cache
@@ -135,7 +128,7 @@ def word_count(text: str) -> int:
 
 def folded(text: bytes, field: Field | None = None) -> str:
     """Return a word as an index has it, or a tag of ``field``."""
-    return decoded(text) if field is not None and field.is_case_sensitive else caseless(decoded(text))
+    return decode_text(text) if field is not None and field.is_case_sensitive else caseless(decode_text(text))
 
 
 def tags_of(texts: Sequence[bytes], field: Field) -> list[str]:
@@ -155,10 +148,10 @@ class Pattern(NamedTuple):
     """The work of one test."""
 
 
-def affix(text: str, *, is_open_before: bool, is_open_after: bool) -> Pattern:
-    """Return the pattern for ``text*``, ``*text`` or ``*text*``."""
+def affix(text: str, *, is_open_before: bool, is_open_after: bool) -> Pattern | str:
+    """Return the pattern for ``text*``, ``*text`` or ``*text*``, and the text itself if it has no star."""
     if not is_open_before:
-        return Pattern(text, lambda word: word.startswith(text))
+        return Pattern(text, lambda word: word.startswith(text)) if is_open_after else text
     return Pattern("", (lambda word: text in word) if is_open_after else (lambda word: word.endswith(text)))
 
 

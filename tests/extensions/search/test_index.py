@@ -243,7 +243,7 @@ def scanned(stored: dict[bytes, Values], test: Test, admits: Callable[[bytes], b
 
 
 def found(index: Index, text: bytes, scorer: bytes | None = None) -> Hits:
-    return index.find(parse_query(text, index.definition, PARAMS, 2, Options(scorer=scorer)))
+    return finished(index.search(parse_query(text, index.definition, PARAMS, 2, Options(scorer=scorer))))
 
 
 @pytest.mark.slow
@@ -276,7 +276,7 @@ def test_hits_outlast_their_documents(text: bytes, scorer: bytes) -> None:
     assert [document.is_current for document in hits.documents()] == [False, True, True, True, True]
     for key in keys:
         index.remove(key)
-    assert (finished(hits.ranking(9)), hits.values(b"0", b"n")) == (keys, (0.0,))
+    assert (finished(hits.ranking(9)), hits.document(b"0").value(index.field_ids[b"n"])) == (keys, (0.0,))
     assert hits.score(b"0") > 0
 
 
@@ -374,9 +374,9 @@ def test_a_query_costs_by_its_result(text: bytes) -> None:
     costs = []
     for index in filled(200), filled(2000):
         query = parse_query(text, index.definition, PARAMS, 2)
-        index.find(query)
+        finished(index.search(query))
         with counted_calls() as calls:
-            hits = index.find(query)
+            hits = finished(index.search(query))
             assert finished(hits.ranking(10))
         costs.append((calls.count, hits._search._steps))
     assert costs[1][0] < 1.5 * costs[0][0]
@@ -487,7 +487,7 @@ def test_distances(metric: bytes, expected: float, element: bytes, code: str) ->
     index = new_index(b"i SCHEMA v VECTOR HNSW 6 TYPE %b DIM 2 DISTANCE_METRIC %b" % (element, metric))
     index.put(b"hash", {b"v": [blob(3, 4)]})
     index.put(b"json", {b"v": [[3, 4.0]]})
-    hits = index.find(parse_query(b"*=>[KNN 2 @v $q]", index.definition, {b"q": blob(0, 2)}, 2))
+    hits = finished(index.search(parse_query(b"*=>[KNN 2 @v $q]", index.definition, {b"q": blob(0, 2)}, 2)))
     assert hits.distances(b"hash") == hits.distances(b"json") == {b"__v_score": pytest.approx(expected)}
 
 
@@ -533,4 +533,4 @@ def test_every_language_has_a_stemmer() -> None:
         index.put(
             language.encode(), {b"t": ["Kindern ψυχές \udcffabc".encode(errors="surrogateescape")]}, 1.0, language
         )
-    assert b"german" in finished(index.find(parse_query(b"kind", index.definition, {}, 2)).ranking(99))
+    assert b"german" in finished(finished(index.search(parse_query(b"kind", index.definition, {}, 2))).ranking(99))

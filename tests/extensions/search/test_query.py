@@ -34,7 +34,7 @@ def sample() -> Index:
 
 def find(text: str, dialect: int = 2, index: Index | None = None, **options: Any) -> Hits:
     index = index or sample()
-    return index.find(parse_query(text.encode(), index.definition, PARAMS, dialect, Options(**options)))
+    return finished(index.search(parse_query(text.encode(), index.definition, PARAMS, dialect, Options(**options))))
 
 
 def keys(text: str, dialect: int = 2, **options: Any) -> str:
