@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 
+import attrs
 from jsonpath_rfc9535 import JSONPathEnvironment, JSONPathError, JSONPathNode
 from jsonpath_rfc9535.function_extensions import ExpressionType, FilterFunction
 
@@ -147,19 +148,13 @@ def _compare(left: Any, operator: str, right: Any) -> bool:
     return has_order and (left < right) == operator.startswith("<")
 
 
+@attrs.frozen
 class _Function(FilterFunction):
     """A function for the library's filters."""
 
-    def __init__(self, call: Callable[..., Any], arity: int, result: ExpressionType) -> None:
-        self._call, self._arguments, self._result = call, [ExpressionType.VALUE] * arity, result
-
-    @property
-    def arg_types(self) -> list[ExpressionType]:
-        return self._arguments
-
-    @property
-    def return_type(self) -> ExpressionType:
-        return self._result
+    _call: Callable[..., Any]
+    arg_types: list[ExpressionType]
+    return_type: ExpressionType
 
     def __call__(self, *arguments: Any, **_names: Any) -> Any:
         return self._call(*arguments)
@@ -170,17 +165,13 @@ class _Library(JSONPathEnvironment):
 
     def setup_function_extensions(self) -> None:
         self.function_extensions.update(
-            spend=_Function(_spend, 1, ExpressionType.LOGICAL),
-            compare=_Function(_compare, 3, ExpressionType.LOGICAL),
-            integer=_Function(int, 1, ExpressionType.VALUE),
+            spend=_Function(_spend, [ExpressionType.VALUE], ExpressionType.LOGICAL),
+            compare=_Function(_compare, [ExpressionType.VALUE] * 3, ExpressionType.LOGICAL),
+            integer=_Function(int, [ExpressionType.VALUE], ExpressionType.VALUE),
         )
 
 
 _LIBRARY: Final = _Library()
-
-
-def _keys(value: Any) -> Sequence[Any]:
-    return list(value) if type(value) is dict else range(len(value)) if type(value) is list else ()
 
 
 def are_equal(one: Any, other: Any, work: Work, *, mixes_numbers: bool = True) -> bool:
@@ -198,7 +189,7 @@ def are_equal(one: Any, other: Any, work: Work, *, mixes_numbers: bool = True) -
             work.spend(len(one))
             if kind is dict and one.keys() != other.keys():
                 return False
-            waiting += [(one[key], other[key]) for key in _keys(one)]
+            waiting += [(one[key], other[key]) for key in one] if kind is dict else zip(one, other, strict=True)
         elif one is not other and one != other:
             return False
     return True

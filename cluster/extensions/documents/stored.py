@@ -9,12 +9,13 @@ import msgspec
 
 from cluster.base.errors import CommandError
 from cluster.extensions.documents import cbor
-from cluster.extensions.documents.value import JsonValue, document_from
+from cluster.extensions.documents.text import parse
+from cluster.extensions.documents.value import JsonValue
 
 
 def from_text(text: bytes) -> JsonValue:
     try:
-        return document_from(text)
+        return JsonValue(parse(text)[1])
     except CommandError as error:
         raise ValueError(error.message.decode("utf-8", "replace").removeprefix("ERR ")) from None
 

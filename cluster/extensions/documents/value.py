@@ -13,7 +13,7 @@ import sys
 from collections import OrderedDict
 from typing import Any, ClassVar, Final
 
-from cluster.extensions.documents.text import dump, load, parse
+from cluster.extensions.documents.text import dump, load
 from cluster.store.keyspace.digest import mix
 
 OPEN_BYTES_MIN: Final = 4096
@@ -89,11 +89,6 @@ class JsonValue:
 
     def mix_into_digest(self, digest: bytes) -> bytes:
         return mix(mix(digest, self.type_name), self.text)
-
-
-def document_from(text: bytes) -> JsonValue:
-    """Make a document of any text. Raises CommandError."""
-    return JsonValue(parse(text)[1])
 
 
 class _OpenDocuments:

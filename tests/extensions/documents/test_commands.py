@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from cluster.extensions.documents import text, value
-from cluster.extensions.documents.value import JsonValue, document_from
+from cluster.extensions.documents.stored import from_text
+from cluster.extensions.documents.value import JsonValue
 from tests.support.costs import allocated_bytes
 from tests.support.replay import replayed  # noqa: F401
 from tests.support.replication import follow, in_sync
@@ -285,7 +286,7 @@ def test_a_document_keeps_no_unused_capacity_of_the_encoder() -> None:
     text = b'{"a":"%b"}' % (b"x" * 30_000)
     tracemalloc.start()
     try:
-        document = document_from(text)
+        document = from_text(text)
         assert tracemalloc.get_traced_memory()[0] < 1.1 * document.memory_bytes(0)
     finally:
         tracemalloc.stop()
