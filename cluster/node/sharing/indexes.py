@@ -12,7 +12,6 @@ The records are authoritative. An index without a record, as from a data file, i
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -78,9 +77,6 @@ class SharedIndexes(SharedKind):
         self.engine = SharingEngine(self._server.cluster)
         self.engine.invite()
         self._apply_records()
-
-    def apply(self, names: Iterable[bytes]) -> None:
-        self.reconcile()
 
     def reconcile(self) -> None:
         """Make the catalog equal to the records. A snapshot or a master's FLUSHALL may have changed it."""

@@ -58,9 +58,9 @@ class SharedKind(ABC):
         self.engine.stored_revision = 0
         self.save(tries_again=True)
 
-    @abstractmethod
     def apply(self, names: Iterable[bytes]) -> None:
         """Put the records with these names into effect."""
+        self.reconcile()
 
     @abstractmethod
     def reconcile(self) -> None:
