@@ -18,7 +18,6 @@ from cluster.extensions.bootstrap.discovery import MODULE_ID
 from cluster.extensions.bootstrap.engine import LOG_MS, BootstrapEngine
 from cluster.extensions.bootstrap.node_info import Stage
 from cluster.extensions.bootstrap.zones import EvenZones
-from cluster.extensions.durability.bootstrap import OwnShard
 from cluster.gossip.effects import LogLevel
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.transport.sockets import host_bytes
@@ -41,7 +40,7 @@ class BootstrapAdapter:
         """Raises ConfigError if the record in nodes.conf is damaged."""
         assert server.engine is not None and server.bus is not None
         self._server, self._bus, self._ctx = server, server.bus, server.engine.context
-        self.engine = BootstrapEngine(self._ctx, server.engine.operations, OwnShard(durability))
+        self.engine = BootstrapEngine(self._ctx, server.engine.operations, durability)
         self.zones = EvenZones(self._ctx, lambda: server.search is not None and server.search.progress.lacks_keys)
         self._asked: set[str] = set()
         self._logged, self._quiet_since_ms = "", self._ctx.now_ms

@@ -14,7 +14,6 @@ from cluster.extensions.bootstrap.node_info import NodeInfo, Row, Stage
 from cluster.extensions.bootstrap.replacements import is_durable, row_of_replacement
 from cluster.extensions.bootstrap.scale_out import row_of_new_node
 from cluster.extensions.bootstrap.waiting import MustWait
-from cluster.extensions.durability.bootstrap import least_mode
 from cluster.extensions.durability.records import MODES
 from cluster.slots import placement
 
@@ -47,7 +46,7 @@ def require_fit_founders(view: DiscoveryView, me: NodeInfo, replicas: int) -> No
     """Raise MustWait unless the members can create a cluster now."""
     count = len(view.contacts)
     masters = placement.master_count(count, replicas)
-    if masters < placement.MINIMUM_MASTERS and least_mode(count, replicas) == "no":
+    if masters < placement.MINIMUM_MASTERS and not placement.needs_durable_shards(count, replicas):
         # Neither the masters nor the nodes of a shard could elect a successor.
         raise MustWait(
             f"{count} members with cluster-replicas {replicas} cannot form a cluster. "
@@ -80,7 +79,8 @@ def found(view: DiscoveryView, replicas: int, mode: str) -> Assignment:
             master = plan.master_of(node)
             assert master is not None
             rows.append(Row(node.node_id, entry, master_id=master.node_id))
-    mode = least_mode(len(rows), replicas) if mode == "no" else mode
+    if mode == "no" and placement.needs_durable_shards(len(rows), replicas):
+        mode = "yes"
     return Assignment(Stage.BOOTSTRAPPING, tuple(rows), len(rows), mode)
 
 

@@ -38,7 +38,7 @@ from cluster.extensions.bootstrap.outages import cause_of_outage
 from cluster.extensions.bootstrap.reconciler import FORGOTTEN, Reconciler
 from cluster.extensions.bootstrap.spares import SPARE_MS, is_whole_without
 from cluster.extensions.bootstrap.waiting import MustWait
-from cluster.extensions.durability.bootstrap import OwnShard
+from cluster.extensions.durability.engine import Durability
 from cluster.failover.eligibility import has_data_of_shard
 from cluster.failover.operations import ClusterOperations
 from cluster.gossip import links
@@ -69,11 +69,11 @@ _OUTSIDE: Final = {
 class BootstrapEngine:
     """The bootstrap engine of one node."""
 
-    def __init__(self, ctx: Context, operations: ClusterOperations, own: OwnShard) -> None:
+    def __init__(self, ctx: Context, operations: ClusterOperations, durability: Durability) -> None:
         """Join the cluster engine of ``ctx``. Raises ConfigError if the record in nodes.conf is damaged."""
         self._ctx = ctx
         self._operations = operations
-        self.own = own
+        self._durability = durability
         self.discovery = Discovery(ctx)
         self.reason = "this node has not yet contacted the members"
         """Why this node waits, or the cluster does; empty if there is none."""
@@ -100,8 +100,12 @@ class BootstrapEngine:
         self._answer_ping = ctx.handlers[MessageType.PING]
         ctx.handlers[MessageType.PING] = self._on_ping
 
+    @property
+    def _record(self) -> MemberState:
+        return MemberState() if self._reconciler is None else self._reconciler.record
+
     def _remember(self, record: MemberState) -> Reconciler:
-        self._reconciler = Reconciler(self._ctx, self.own, record)
+        self._reconciler = Reconciler(self._ctx, self._durability, record)
         return self._reconciler
 
     @property
@@ -151,13 +155,10 @@ class BootstrapEngine:
 
     def cause_of_outage(self) -> str:
         """Return the nodes that this member waits for, or another cause of ``cluster_state:fail``, or nothing."""
-        return cause_of_outage(
-            self._ctx, self._reconciler.record if self._reconciler else MemberState(), self.discovery.contacts
-        )
+        return cause_of_outage(self._ctx, self._record, self.discovery.contacts)
 
     def _node_info(self) -> NodeInfo:
-        ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self.own.shard
-        record = MemberState() if self._reconciler is None else self._reconciler.record
+        ctx, state, settings, shard = self._ctx, self._ctx.state, self._ctx.settings, self._durability.shard
         is_one_shard = master_count(len(settings.cluster_members), settings.cluster_replicas) == 1
         databases = settings.database_count() if is_one_shard else 0
         terms = (sorted(settings.cluster_members), settings.cluster_replicas, databases)
@@ -171,11 +172,11 @@ class BootstrapEngine:
             is_void=self.is_void,
             has_keys=not ctx.local_node.is_database_empty(),
             has_data=state.myself.is_master or has_data_of_shard(ctx) or shard.is_loading,
-            mode=shard.shard_config.mode if shard.is_active else record.mode,
-            voters=self.own.voters,
+            mode=shard.shard_config.mode if shard.is_active else self._record.mode,
+            voters=self._durability.voters,
             epoch=state.current_epoch,
             known=tuple(node_id[:SHORT_ID_LENGTH] for node_id in state.nodes),
-            gone=tuple(record.gone[-GONE_MAX:]),
+            gone=tuple(self._record.gone[-GONE_MAX:]),
             ip="" if settings.cluster_announce_ip else state.myself.ip,
             saves_nothing=state.myself.persistence_level == SAVES_NOTHING,
         )
@@ -223,8 +224,7 @@ class BootstrapEngine:
     def _answer(self, link: Link, asker: NodeInfo, *, is_mine: bool) -> None:
         node_info = self._node_info()._replace(lacks_asker=asker.entry not in self._ctx.settings.cluster_members)
         if asker.stage is Stage.EMPTY and node_info.stage in IN_CLUSTER:
-            record = MemberState() if self._reconciler is None else self._reconciler.record
-            node_info = node_info._replace(rows=table.describe(self._ctx, record))
+            node_info = node_info._replace(rows=table.describe(self._ctx, self._record))
         if node_info.stage is Stage.EMPTY and asker.is_confirming and not is_mine:
             self.discovery.drop_all()  # An answer that is under way may have the table of an earlier founder.
         if asker.stage in IN_CLUSTER and asker.entry in self.discovery.contacts:
@@ -324,7 +324,7 @@ class BootstrapEngine:
         self._round = last_round if last_round and last_round[0] == ids else (ids, self._ctx.now_ms)
         if any(answer.asked_ms < self._round[1] for answer in view.answers.values()):
             raise MustWait("waiting for all members to confirm the bootstrap")
-        return assignments.found(view, replicas, self.own.shard.wanted_mode)
+        return assignments.found(view, replicas, self._durability.shard.wanted_mode)
 
     def _enter(self, assignment: Assignment, view: DiscoveryView) -> None:
         ctx, myself = self._ctx, self._ctx.state.myself
@@ -367,7 +367,7 @@ class BootstrapEngine:
         ctx = self._ctx
         ctx.log(LogLevel.WARNING, "Cluster members: a member lost its disk during the bootstrap. Starting over.")
         self._operations.leave_cluster()
-        self.own.give_up()
+        self._durability.give_up()
         self._reconciler, ctx.state.members_record, ctx.state.is_held = None, "", False
         self.discovery.drop_all()
         ctx.todo(SAVE_UPDATE_FSYNC)

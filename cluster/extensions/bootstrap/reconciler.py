@@ -16,7 +16,7 @@ from cluster.extensions.bootstrap import table
 from cluster.extensions.bootstrap.discovery_view import PATIENCE_MS, DiscoveryView
 from cluster.extensions.bootstrap.node_info import IN_CLUSTER, MemberState, NodeInfo, Stage
 from cluster.extensions.bootstrap.waiting import LOST_MASTERS
-from cluster.extensions.durability.bootstrap import OwnShard
+from cluster.extensions.durability.engine import Durability
 from cluster.failover import election, eligibility
 from cluster.failover.extensions.newer_data import lead_of
 from cluster.gossip import links, membership, outgoing
@@ -43,9 +43,9 @@ FORGOTTEN: Final = "the other members have removed this node. Empty its director
 class Reconciler:
     """The part of one node in keeping its cluster together."""
 
-    def __init__(self, ctx: Context, own: OwnShard, record: MemberState) -> None:
+    def __init__(self, ctx: Context, durability: Durability, record: MemberState) -> None:
         self._ctx = ctx
-        self._own = own
+        self._durability = durability
         self.record = record
         self.has_vacancy = False
         """True while a node of the list is unresponsive, and an empty one answers."""
@@ -67,8 +67,8 @@ class Reconciler:
     def _hold(self) -> None:
         """Keep the cluster down for clients. A durable shard can only begin on a master that serves."""
         stage, state = self.record.stage, self._ctx.state
-        is_held = stage is Stage.REPLACED or (stage is not Stage.MEMBER and not self._own.must_begin)
-        stream = self._own.shard.replication.state
+        is_held = stage is Stage.REPLACED or (stage is not Stage.MEMBER and not self._durability.must_begin)
+        stream = self._durability.shard.replication.state
         stream.is_bootstrapping, stream.is_replaced = stage is Stage.BOOTSTRAPPING, stage is Stage.REPLACED
         if is_held != state.is_held:
             state.is_held = is_held
@@ -205,7 +205,7 @@ class Reconciler:
                     address_verification.begin(ctx, node, my_ip, node.bus_port, ctx.now_ms - SEEKING_MS)
 
     def _set_mode(self) -> None:
-        shard, record = self._own.shard, self.record
+        shard, record = self._durability.shard, self.record
         if shard.is_active and record.stage is Stage.MEMBER:
             record.mode = "no"
         elif record.mode != "no" and shard.wanted_mode == "no" and self._ctx.state.myself.is_master:
@@ -255,10 +255,10 @@ class Reconciler:
         return copies
 
     def _pending_full_syncs(self) -> str:
-        ctx, shard, myself = self._ctx, self._own.shard, self._ctx.state.myself
+        ctx, shard, myself = self._ctx, self._durability.shard, self._ctx.state.myself
         replicas = [node for node in (myself.master or myself).replicas if node.node_id not in self.record.gone]
         if self.record.mode != "no" or shard.is_active:
-            is_done = len(self._own.voters) > len(replicas) or not replicas
+            is_done = len(self._durability.voters) > len(replicas) or not replicas
         elif myself.is_replica:
             is_done = ctx.local_node.is_in_sync()
         else:
@@ -274,7 +274,7 @@ class Reconciler:
     def is_void(self) -> bool:
         """True in a bootstrap, while this node has no key and its shard cannot elect a master by itself."""
         myself = self._ctx.state.myself
-        is_complete = len(self._own.voters) > len((myself.master or myself).replicas)
+        is_complete = len(self._durability.voters) > len((myself.master or myself).replicas)
         return self.record.stage is Stage.BOOTSTRAPPING and not is_complete and self._ctx.local_node.is_database_empty()
 
     def must_restart_bootstrap(self, view: DiscoveryView) -> bool:
@@ -300,7 +300,7 @@ class Reconciler:
             return ""
         if ctx.state.rules.is_durable:  # A durable shard holds its own election.
             if self.is_void and view.are_void([node.node_id for node in master.replicas]):
-                self._own.give_up()  # The shard has never served. The replacement node begins it anew.
+                self._durability.give_up()  # The shard has never served. The replacement node begins it anew.
             return ""
         if master.rules.is_durable:
             return ""  # This replica is no member yet, so it may lack acknowledged writes.

@@ -8,7 +8,7 @@ server. Start reading at engine.py.
 * State and messages: shard.py, records.py, invariants.py.
 * Committing writes: commits.py, held.py, identities.py, replica_acks.py.
 * Elections: election.py, step_down.py.
-* Membership and mode: shard_configs.py, members.py, mode_changes.py, bootstrap.py.
+* Membership and mode: shard_configs.py, members.py, mode_changes.py.
 * Slot ownership: slots.py, later_owners.py.
 * Persistence: files.py, storage.py.
 * The replication link: stream_retention.py, stream_watchdog.py, failed_commands.py.

@@ -132,6 +132,23 @@ class Durability:
         master = self._ctx.state.myself.master
         return master is None or master.rules.is_durable
 
+    # -- automatic bootstrap ----------------------------------------------------------------------------
+
+    @property
+    def voters(self) -> tuple[str, ...]:
+        """The members of the durable shard; none in an ordinary one."""
+        return self._ctx.state.durable_members
+
+    @property
+    def must_begin(self) -> bool:
+        """True if the shard is meant to be durable, and is not yet. It refuses queries by itself then."""
+        return self.is_wanted and not self.shard.is_active
+
+    def give_up(self) -> None:
+        """Leave a durable shard that has promised nothing, and return to the mode of the configuration."""
+        self._ctx.state.durable_members = ()
+        self.shard.want_mode(self.configured_mode)
+
     # -- clients --------------------------------------------------------------------------------------
 
     def covers_all_clients(self) -> bool:

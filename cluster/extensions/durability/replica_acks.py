@@ -19,10 +19,8 @@ from typing import Final
 from cluster.extensions.durability import slots
 from cluster.extensions.durability.commits import DROP, SEND
 from cluster.extensions.durability.engine import Durability
-from cluster.gossip.engine_context import Context
 from cluster.gossip.nodes import Node
 from cluster.slots.shard_rules import DURABLE, ORDINARY, ShardRules
-from cluster.store.replication.manager import Replication
 from cluster.store.replication.replica import ReplicaState
 
 _NOTHING: Final = -1
@@ -32,32 +30,33 @@ _NOTHING: Final = -1
 class ReplicaAcks:
     """The implementation of ``ReplicaProgress`` (cluster.slots.migration_context) for one node."""
 
-    def __init__(self, ctx: Context, replication: Replication, durability: Durability | None) -> None:
-        self._ctx = ctx
-        self._replication = replication
+    def __init__(self, durability: Durability) -> None:
         self._durability = durability
+        self._shard = durability.shard
+        self._ctx = self._shard.ctx
+        self._replication = self._shard.replication
         self._looked_ms = 0
         self._missing_since_ms: dict[Node, int] = {}
         self._owed: dict[Node, tuple[int, int]] = {}
         """The first offset that each slow replica has not acknowledged, and the time since which it is awaited."""
         self._name_myself()
-        ctx.hooks.on_new_master.append(self._name_myself)  # CLUSTER RESET HARD changes the id.
+        self._ctx.hooks.on_new_master.append(self._name_myself)  # CLUSTER RESET HARD changes the id.
 
     def _name_myself(self) -> None:
         self._replication.state.node_id = self._ctx.state.myself.node_id
 
     def rules(self) -> ShardRules:
-        return DURABLE if self._durability is not None and self._durability.shard.is_active else ORDINARY
+        return DURABLE if self._shard.is_active else ORDINARY
 
     def leads(self) -> bool:
-        is_elected = self._durability is None or not self._durability.shard.is_active or self._durability.shard.leads
+        is_elected = self._shard.leads or not self._shard.is_active
         return is_elected and not self._replication.state.is_replica
 
     def refusal(self, now_ms: int) -> bytes:
-        return self._durability.refusal(now_ms) if self._durability and self._durability.is_wanted else b""
+        return self._durability.refusal(now_ms) if self._durability.is_wanted else b""
 
     def ask(self, now_ms: int, patience_ms: int | None = None) -> Callable[[int], bool]:
-        if self._durability is not None and self._durability.shard.is_active:
+        if self._shard.is_active:
             return _Commit(self._durability, now_ms).is_done
         self._replication.feed.waits.request_acks()
         return partial(self._are_acknowledged, self._replication.state.master_repl_offset, patience_ms)

@@ -122,7 +122,7 @@ class MigrationAdapter:
     def __init__(self, server: Server, ctx: Context, durability: Durability) -> None:
         self._server = server
         self._owners = SlotOwners(ctx)
-        replica_acks = ReplicaAcks(ctx, server.replication.engine, durability)
+        replica_acks = ReplicaAcks(durability)
         self.engine: MigrationEngine = MigrationEngine(
             server.settings, self._owners, replica_acks, ServerData(server), server.rng, server.report_exception
         )

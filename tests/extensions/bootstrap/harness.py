@@ -82,7 +82,7 @@ def view_of(*node_infos: NodeInfo | Answer, away: str = "", age_ms: int = PATIEN
 
 
 class FakeShard:
-    """A stand-in for OwnShard and its shard, whose fields a test sets."""
+    """A stand-in for Durability and its shard, whose fields a test sets."""
 
     def __init__(self) -> None:
         self.shard = self

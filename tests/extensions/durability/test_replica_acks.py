@@ -10,6 +10,7 @@ import pytest
 from cluster.extensions.durability.replica_acks import ReplicaAcks
 from cluster.simulation.world import World
 from cluster.store.replication.replica import Announcement, Replica, ReplicaState
+from tests.extensions.durability.harness import adapter_of
 
 pytestmark = pytest.mark.ci
 
@@ -28,7 +29,7 @@ class Master:
         self.announced_id, self.replica_id = self.own.announced.node_id, world.nodes[1].state.myself.node_id
         self.now_ms = node.now_ms
         self.offset = node.replication.state.master_repl_offset = self.own.acknowledged_offset + 100
-        self.copies = ReplicaAcks(node.engine.context, node.replication, None)
+        self.copies = ReplicaAcks(adapter_of(node).engine)
 
     def add_follower(self, offset: int) -> Replica:
         """Add a link from the replica's host that belongs to no node of the cluster."""

@@ -218,7 +218,12 @@ def test_every_query_finds_what_a_scan_finds(seed: int) -> None:
         assert [(key, hits.distances(key)[b"d"]) for key in hits.keys()] == nearest, text  # noqa: SIM118
     for key in list(index.keys()):
         index.remove(key)
-    assert (index.memory_bytes, index.term_count, index.record_count, len(index)) == (empty_bytes, 0, 0, 0)
+    assert (index.memory_bytes, len(index.vocabulary.field_counts), index.record_count, len(index)) == (
+        empty_bytes,
+        0,
+        0,
+        0,
+    )
 
 
 @pytest.mark.usefixtures("small_pieces")
@@ -299,9 +304,9 @@ def test_a_document_counts_once_for_a_word_in_several_fields() -> None:
     index = new_index()
     index.put(b"a", {b"t": [b"cat cat"], b"u": [b"cat"]})
     index.put(b"b", {b"u": [b"cat"]})
-    assert (index.vocabulary.count("cat"), index.term_count) == (2, 1)
+    assert (index.vocabulary.count("cat"), len(index.vocabulary.field_counts)) == (2, 1)
     index.put(b"a", {b"t": [b"cat cat"], b"u": [b"dog"]})
-    assert (index.vocabulary.count("cat"), index.term_count) == (2, 2)
+    assert (index.vocabulary.count("cat"), len(index.vocabulary.field_counts)) == (2, 2)
 
 
 def test_another_language_gives_other_stems() -> None:

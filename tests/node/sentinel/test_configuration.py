@@ -97,9 +97,7 @@ def perform(engine: SentinelEngine, step: tuple[Any, ...], directory: Path) -> N
         case ("resolved", host, ip):
             engine.resolved(host, ip, 0)
         case ("replica", host, port):
-            info.receive(
-                engine.ctx, engine.state.masters["m"], encode_text(f"slave0:ip={host},port={port}")
-            )
+            info.receive(engine.ctx, engine.state.masters["m"], encode_text(f"slave0:ip={host},port={port}"))
         case ("hello", host, port, run_id, master_host, epoch):
             engine.hello_received(f"{host},{port},{run_id},{epoch},m,{master_host},6379,{epoch}", 0)
 
