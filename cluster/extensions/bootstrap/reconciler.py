@@ -241,9 +241,8 @@ class Reconciler:
             node_info.stage is Stage.MEMBER and node_info.knows(myself.node_id)
             for node_info in view.node_infos.values()
         )
-        if (
-            record.stage is Stage.JOINING or serves
-        ):  # A running cluster may have unresponsive nodes. At least one must connect.
+        if record.stage is Stage.JOINING or serves:
+            # A running cluster may have unresponsive nodes. At least one must connect.
             peers = [node for node in peers if is_heard(ctx, node)] or peers
         lacking = [node for node in peers if node.inbound_link is None]
         copies = self._pending_full_syncs() if record.stage is Stage.BOOTSTRAPPING else ""
@@ -264,11 +263,9 @@ class Reconciler:
         else:
             needed = sum(not node.is_suspected for node in replicas)
             is_done = sum(link.state is ReplicaState.ONLINE for link in shard.replication.feed.replicas) >= needed
-        return (
-            ""
-            if is_done
-            else "waiting for the first full sync of each replica in this shard. Passwords need masterauth"
-        )
+        if is_done:
+            return ""
+        return "waiting for the first full sync of each replica in this shard. Passwords need masterauth"
 
     @property
     def is_void(self) -> bool:

@@ -258,9 +258,8 @@ class Commits:
         if len(fields) > 4:
             shard_config = parse_shard_config(fields[4].decode())
             if shard_config.shard_id != shard.shard_config.shard_id:
-                self._stream.required_replid = (
-                    ""  # The next markers are another shard's. The master's LEADER settles it.
-                )
+                # The next markers are another shard's. The master's LEADER settles it.
+                self._stream.required_replid = ""
                 return
             shard.ctx.now_ms = now_ms
             shard.adopt(shard_config)

@@ -319,12 +319,8 @@ class Election:
         shard.log(
             f"taking over without a majority (user request). Starting the new shard {shard_config.shard_id}. {loss}"
         )
-        shard.shard_config, shard.members_since, shard.fence_reason, shard.is_new = (
-            shard_config,
-            shard_config.position,
-            None,
-            False,
-        )
+        shard.shard_config, shard.members_since = shard_config, shard_config.position
+        shard.fence_reason, shard.is_new = None, False
         shard.enter_term(shard_config.position[0])
         has_foreign_data = self._ctx.has_foreign_data()
         self._win([])

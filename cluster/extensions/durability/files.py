@@ -71,11 +71,9 @@ class SavedPositions:
 
     def snapshot_saved_position(self) -> str:
         """Return the saved position and the shard configuration for a snapshot, or nothing."""
-        return (
-            f"{self._format(LogIntegrity.LOST)} {format_shard_config(self._shard.shard_config)}"
-            if self._shard.has_data
-            else ""
-        )
+        if not self._shard.has_data:
+            return ""
+        return f"{self._format(LogIntegrity.LOST)} {format_shard_config(self._shard.shard_config)}"
 
     def _format(self, storage: LogIntegrity) -> str:
         shard, stream = self._shard, self._stream

@@ -134,11 +134,9 @@ class TakeoverSlots:
             return UNRESPONSIVE_MASTER.format(named.node_id)
         answering = {node.shard_master for node in self._heard()}
         unresponsive = [node for node in others if node not in answering]
-        return (
-            UNRESPONSIVE_MASTER.format(unresponsive[0].node_id)
-            if unresponsive and self._may_have_missed_move(unconfirmed)
-            else ""
-        )
+        if unresponsive and self._may_have_missed_move(unconfirmed):
+            return UNRESPONSIVE_MASTER.format(unresponsive[0].node_id)
+        return ""
 
     def _may_have_missed_move(self, slots: int) -> bool:
         state, myself = self._state, self._state.myself

@@ -128,13 +128,10 @@ class Describer:
         # The winner of a manual failover still sets the flag in its first claim, although it has not paused.
         if offset not in (None, before.paused_offset) and claim == before.claim:
             news += [f"I have PAUSED writes at offset {offset}"]
-        if claim != before.claim:
-            is_replica = header.master_id is not None
-            news += [
-                f"I replicate {header.master_id}"
-                if is_replica
-                else f"I have {_claim(header.slots, header.config_epoch)}"
-            ]
+        if claim != before.claim and header.master_id is not None:
+            news += [f"I replicate {header.master_id}"]
+        elif claim != before.claim:
+            news += [f"I have {_claim(header.slots, header.config_epoch)}"]
         return "; ".join(news)
 
     def _describe_module(self, conversation: Hashable, header: Header, body: Module) -> Description:
