@@ -41,7 +41,6 @@ class Context:
     # Effects ------------------------------------------------------------------------------------------------
 
     def emit(self, effect: Effect) -> None:
-        """Add an effect to the batch."""
         self._effects.append(effect)
 
     def take(self) -> list[Effect]:
@@ -53,7 +52,6 @@ class Context:
         return effects
 
     def log(self, level: Level, text: str) -> None:
-        """Write a line to the log."""
         self.emit(Log(level, text))
 
     def event(self, level: Level, name: str, text: str, about: Instance | None = None) -> None:

@@ -82,7 +82,6 @@ def release_link(ctx: Context, instance: Instance) -> None:
 
 
 def remove_master(ctx: Context, master: Master) -> None:
-    """Stop monitoring a master."""
     _remove_replicas(ctx, master)
     for run_id in tuple(master.sentinels):
         remove_sentinel(ctx, master, run_id)
@@ -91,7 +90,6 @@ def remove_master(ctx: Context, master: Master) -> None:
 
 
 def remove_sentinel(ctx: Context, master: Master, run_id: str) -> None:
-    """Remove another Sentinel from one master."""
     sentinel = master.sentinels.pop(run_id, None)
     if sentinel is not None:
         release_link(ctx, sentinel)

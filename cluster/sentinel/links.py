@@ -121,7 +121,6 @@ def close_all(ctx: Context, link: Link) -> None:
 
 
 def note_acceptance(connection: Connection) -> None:
-    """Note that the instance accepts connections."""
     link = connection.link
     link.refused_since_ms, link.refused_ms = None, 0
     if link.pubsub is connection:

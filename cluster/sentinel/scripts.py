@@ -63,7 +63,6 @@ class ScriptQueue:
         return due
 
     def find(self, job_id: int) -> Job | None:
-        """Return the job with an id, or None."""
         return next((job for job in self.jobs if job.job_id == job_id), None)
 
     def end(self, job: Job, *, status: int, signal: int, now_ms: int, retry_delay_ms: int) -> bool:

@@ -313,8 +313,6 @@ class Timings:
 
 @attrs.define
 class SentinelState:
-    """The complete state of one Sentinel."""
-
     my_id: str = ""
     current_epoch: int = 0
     masters: dict[str, Master] = attrs.field(factory=dict)

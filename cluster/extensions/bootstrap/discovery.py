@@ -66,8 +66,6 @@ class Contact:
 
 
 class Discovery:
-    """The discovery requests of one node."""
-
     def __init__(self, ctx: Context) -> None:
         self._ctx = ctx
         self.contacts: dict[str, Contact] = {}

@@ -67,8 +67,6 @@ _OUTSIDE: Final = {
 
 
 class BootstrapEngine:
-    """The bootstrap engine of one node."""
-
     def __init__(self, ctx: Context, operations: ClusterOperations, durability: Durability) -> None:
         """Join the cluster engine of ``ctx``. Raises ConfigError if the record in nodes.conf is damaged."""
         self._ctx = ctx

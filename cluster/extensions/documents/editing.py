@@ -84,7 +84,6 @@ class Edit:
             )
 
     def replace_range(self, array: list[Any], start: int, stop: int, values: list[Any]) -> None:
-        """Replace a part of an array."""
         old = array[start:stop]
         if not self._is_in_place:
             self.work.spend_bytes(len(array) - start)

@@ -35,8 +35,6 @@ ON_REPLICA: Final = "A replica cannot make its shard durable. Send this command 
 
 
 class ModeChanges:
-    """The pending mode changes of one node."""
-
     def __init__(self, shard: Shard, commits: Commits, identities: Identities) -> None:
         self._shard = shard
         self._commits = commits

@@ -39,8 +39,6 @@ class LogIntegrity(enum.IntEnum):
 
 
 class Slots(NamedTuple):
-    """The slots of a shard."""
-
     owned: Ranges = ()
     migrating: Migrations = ()
     importing: Migrations = ()
@@ -72,8 +70,6 @@ class ShardConfig(NamedTuple):
 
 
 class MessageKind(enum.IntEnum):
-    """The types of messages."""
-
     LEADER = 0
     """The sender is the master of its term, which Raft calls the leader."""
     PRE_VOTE = 1

@@ -28,8 +28,6 @@ _TIME_END_MS: Final = 1 << 45
 
 
 class EventKind(enum.Enum):
-    """The kinds of events."""
-
     FAILOVER = "failover"
     SLOTS = "slots"
     JOINED = "joined"

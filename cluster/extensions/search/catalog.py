@@ -85,8 +85,6 @@ def postpone(client: Session, until_ms: int | None, on_cancel: Callable[[], None
 
 
 class Catalog:
-    """The indexes and aliases of one server."""
-
     def __init__(self, server: Server) -> None:
         self._server = server
         self._database = server.keyspace.databases[0]

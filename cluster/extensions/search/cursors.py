@@ -45,8 +45,6 @@ class Cursor:
 
 
 class Cursors:
-    """The open cursors of a node."""
-
     def __init__(self) -> None:
         self.by_id: dict[int, Cursor] = {}
         self.memory_bytes = 0
@@ -97,7 +95,6 @@ class Cursors:
         cursor.timer = client.server.timers.call_at(clock.monotonic_ms() + cursor.idle_ms, lambda: self.close(number))
 
     def close_all(self, index_name: bytes) -> None:
-        """Forget the cursors of an index."""
         for number in [number for number, cursor in self.by_id.items() if cursor.index_name == index_name]:
             self.close(number)
 

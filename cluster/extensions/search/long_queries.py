@@ -51,8 +51,6 @@ class LongQuery:
 
 
 class LongQueries:
-    """The long queries of a node."""
-
     def __init__(self, server: Server) -> None:
         self._server = server
         self.paused: list[LongQuery] = []

@@ -31,8 +31,6 @@ def refusal_for(follower: Follower, location: bytes = b"") -> bytes:
 
 
 class Progress:
-    """The state of all builds of one server."""
-
     def __init__(self, server: Server, building: Mapping[bytes, Follower]) -> None:
         self._server = server
         self._building = building

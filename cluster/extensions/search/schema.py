@@ -37,8 +37,6 @@ HINTS: Final = (b"NOFREQS", b"NOFIELDS", b"NOOFFSETS", b"NOHL", b"MAXTEXTFIELDS"
 
 
 class FieldType(enum.Enum):
-    """The type of a field."""
-
     TEXT = b"TEXT"
     TAG = b"TAG"
     NUMERIC = b"NUMERIC"
@@ -77,8 +75,6 @@ class Vector:
 
 @attrs.frozen
 class Field:
-    """A field of a schema."""
-
     name: bytes
     """The name in queries and replies: the word after AS, or else the path."""
     path: bytes

@@ -83,7 +83,6 @@ class DocumentSet(SerialDict[Document, None]):
 
 
 def contained(documents: Iterable[Document], container: Documents) -> list[Document]:
-    """Return those of ``documents`` that are in ``container``."""
     if type(container) is not DocumentSet:
         return list(filter(container.__contains__, documents))
     blocks, ends = container.blocks, container.ends

@@ -102,7 +102,6 @@ class Vectors:
 
     @np.errstate(all="ignore")
     def _distances(self, query: Array, rows: slice | list[int]) -> Array:
-        """Return the distance of each of ``rows``."""
         matrix = np.frombuffer(self._buffer, self._type).reshape(-1, self.shape.dimensions)
         distances = np.empty(len(matrix[rows]) if isinstance(rows, slice) else len(rows), self._type)
         step = max(1, _CHUNK_BYTES // self._size_bytes)

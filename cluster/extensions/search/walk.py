@@ -19,8 +19,6 @@ if TYPE_CHECKING:
 
 
 class HitIterator:
-    """The iteration of one query over its hits."""
-
     def __init__(self, hits: Hits, budget: Budget) -> None:
         self.hits = hits
         self._budget = budget

@@ -122,7 +122,6 @@ def unpacked_text(text: str) -> list[str]:
 
 
 def word_count(text: str) -> int:
-    """Count the words of a packed text."""
     return text.count(START) - text.count(STEM) - text.count(GAP)
 
 

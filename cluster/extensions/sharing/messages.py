@@ -41,7 +41,6 @@ class SharingMessage:
 
 
 def encode_message(message: SharingMessage) -> bytes:
-    """Return the payload of a message."""
     versions = None if message.versions is None else [[_text(name), *one] for name, one in message.versions.items()]
     head = [message.is_answer, message.asked_ms, message.revision, message.digest, message.key, message.is_stored]
     lines = None if message.lines is None else [[_text(name), is_same] for name, is_same in message.lines.items()]

@@ -83,7 +83,6 @@ class Records:
         return f"{self._digest:032x}"
 
     def versions(self) -> dict[bytes, Version]:
-        """Return the version of each name."""
         return {name: record.version for name, record in self.by_name.items()}
 
     def values(self) -> dict[bytes, bytes]:

@@ -20,8 +20,6 @@ UNWRITTEN_BYTES_MAX: Final = 1 << 20
 
 
 class DiskMonitor:
-    """The observer of one node's files."""
-
     def __init__(self, server: Server, engine: Durability) -> None:
         self._server = server
         self._engine = engine

@@ -35,14 +35,11 @@ INFO_SECTIONS: Final = (b"server", b"clients", b"cpu", b"stats")
 
 
 class SentinelCommands:
-    """The command handlers of one Sentinel."""
-
     def __init__(self, adapter: SentinelAdapter) -> None:
         self._adapter = adapter
         self._ctx = adapter.engine.ctx
 
     def handlers(self) -> dict[str, Handler]:
-        """Return the handlers by command name."""
         return {
             "info": self.info,
             "role": self.role,

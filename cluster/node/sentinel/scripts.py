@@ -20,8 +20,6 @@ _IGNORED_SIGNALS: Final = (signal.SIGPIPE, signal.SIGHUP, signal.SIGXFSZ, signal
 
 
 class ScriptProcesses:
-    """The running scripts."""
-
     def __init__(self, engine: SentinelEngine) -> None:
         self._engine = engine
         self._jobs: dict[int, int] = {}

@@ -55,8 +55,6 @@ _IN_TRANSACTION: Final = b"ERR In this cluster, a transaction cannot change shar
 
 
 class Sharing:
-    """The shared records of one server."""
-
     def __init__(self, server: Server, ctx: Context) -> None:
         """Read the files, and join the cluster engine. Raises ConfigError."""
         self._server = server

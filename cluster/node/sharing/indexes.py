@@ -34,8 +34,6 @@ def _words_of(value: bytes) -> list[bytes]:
 
 
 class SharedIndexes(SharedKind):
-    """The shared definitions of one server."""
-
     number = INDEXES_NUMBER
     name = INDEXES_NAME
 

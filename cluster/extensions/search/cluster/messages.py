@@ -68,7 +68,6 @@ class ShardResponse(msgspec.Struct, frozen=True, rename=_WIRE_NAMES):
 
 
 def encode_part(part: Part, budget: Budget) -> Work[bytes]:
-    """Encode a partial result as MessagePack."""
     encode = msgspec.msgpack.encode
     if len(part.entries) <= BATCH:
         return encode(part)
@@ -76,7 +75,6 @@ def encode_part(part: Part, budget: Budget) -> Work[bytes]:
 
 
 def decode_part(data: bytes, budget: Budget) -> Work[Part]:
-    """Decode a partial result from MessagePack."""
     if len(data) <= _DECODED_AT_ONCE_BYTES:
         return msgspec.msgpack.decode(data, type=Part)
     outline = msgspec.msgpack.decode(data, type=_Outline)

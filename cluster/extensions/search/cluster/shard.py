@@ -91,7 +91,6 @@ def _served(server: Server, request: ShardRequest) -> int:
 
 
 def answer(server: Server, request: ShardRequest, budget: Budget) -> Work[ShardResponse]:
-    """Return this node's answer."""
     state, database = server.cluster, server.keyspace.databases[0]
     assert state is not None
     catalog, command = catalog_of(server), request.argv[0]
