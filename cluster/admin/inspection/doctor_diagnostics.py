@@ -26,7 +26,7 @@ from cluster.admin.nodes.node_config import (
     read_users,
 )
 from cluster.admin.nodes.node_table import NodeRow
-from cluster.admin.nodes.replica_links import UNLISTED_SETTINGS, shares_users
+from cluster.admin.nodes.replica_links import UNLISTED_SETTINGS
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterNode, ClusterView, read_nodes
 from cluster.admin.slots.migration_jobs import migrations_of, slots_in
@@ -65,7 +65,6 @@ class Diagnostics:
     refusals: Mapping[str, str] = attrs.field(factory=dict)  # Such as "users" → the node's error.
     wanted_replicas: int = 0  # Its cluster-replicas, if it has cluster-members.
     certificate_left_s: int | None = None  # The time until its first certificate expires; None if it reports none.
-    shares_users: bool = False
     login_settings: Mapping[str, str] = attrs.field(factory=dict)  # Those that ``settings`` can lack.
     clients: Sequence[Mapping[str, str]] = ()  # Its CLIENT LIST, if there was a reason to ask for it.
     unsaved: frozenset[str] = frozenset()  # The settings that a restart would undo. Only Hashslot tells them.
@@ -143,7 +142,6 @@ def _diagnostics_of(node: ClusterNode) -> Diagnostics:
         refusals=refusals,
         wanted_replicas=read_number(node.link, "cluster-replicas") if login_settings.get("cluster-members") else 0,
         certificate_left_s=_certificate_left_s(node.link, info),
-        shares_users=shares_users(login_settings),
         login_settings=login_settings,
         clients=read_clients(node.link, info, users or {}, refusals),
         unsaved=read_unsaved(node.link) or frozenset(),

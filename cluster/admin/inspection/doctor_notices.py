@@ -13,7 +13,7 @@ from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Se
 from cluster.admin.nodes.indexes import build_percent
 from cluster.admin.nodes.memory import is_much_memory
 from cluster.admin.nodes.node_config import redis_cli
-from cluster.admin.nodes.replica_links import Access, sync_obstacle
+from cluster.admin.nodes.replica_links import Access, shares_users, sync_obstacle
 from cluster.admin.printable import printable_name
 from cluster.base.shell_commands import Placeholder, cli_command
 from cluster.store.acl.passwords import hash_password, matches
@@ -103,7 +103,7 @@ def ignored_passwords(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         has_it = any(matches(rule[1:].encode(), hashed) for rule in rules if rule.startswith("#"))
         if "nopass" in rules:
             yield Finding(Severity.ERROR, f"{text}: clients need no password", remedy)
-        elif not has_it and not report.shares_users:  # A shared password is changed on one node only.
+        elif not has_it and not shares_users(report.login_settings):  # A shared password is changed on one node only.
             yield Finding(Severity.WARNING, f"{text}: its default user has another password", remedy)
 
 

@@ -545,8 +545,9 @@ def test_a_node_that_no_member_lists_is_named() -> None:
 )
 def test_an_ignored_requirepass_is_found(rules: str, shares_users: bool, severity: Severity | None) -> None:
     settings = {"requirepass": "sesame", "masterauth": "sesame"}
+    login_settings = {"cluster-share-users": "yes" if shares_users else "no"}
     facts = [
-        attrs.evolve(fact, settings=settings, users={"default": rules}, shares_users=shares_users)
+        attrs.evolve(fact, settings=settings, users={"default": rules}, login_settings=login_settings)
         for fact in facts_of(healthy())
     ]
     found = [finding for finding in examine(facts) if "ignores requirepass" in finding.text]
