@@ -7,7 +7,6 @@ import faulthandler
 import gc
 import mmap
 import os
-import platform
 import random
 import resource
 import signal
@@ -56,9 +55,10 @@ class Process:
             memory_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE")
         except (ValueError, OSError):
             memory_bytes = 0
-        name = f"{platform.system()} {platform.release()} {platform.machine()}"
+        uname = os.uname()
+        name = f"{uname.sysname} {uname.release} {uname.machine}"
         arch_bits = 64 if sys.maxsize > 2**32 else 32
-        return Platform(name, arch_bits, system.POLLING_CALL, platform.python_version(), memory_bytes)
+        return Platform(name, arch_bits, system.POLLING_CALL, sys.version.split()[0], memory_bytes)
 
     def program(self) -> str:
         """Return the first word of the command line."""
