@@ -9,7 +9,7 @@ See Redis 7.0 replication.c: its calls into networking.c, rdb.c and blocked.c.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Literal, TypeAlias
+from typing import TYPE_CHECKING, ClassVar, Literal, TypeAlias, dataclass_transform
 
 from cluster.store.replication.replica import RdbRequirement, Replica
 from cluster.store.replication.server_view import SaveInfo
@@ -20,31 +20,36 @@ if TYPE_CHECKING:
 LogLevel = Literal["debug", "verbose", "notice", "warning"]
 
 
+@dataclass_transform()
 class Value:
-    """The base of effects. They are equal if they have the same type and fields.
+    """The base of effects, whose annotations are their fields. They are equal if they have the same type and fields.
 
     Every node has these classes from its start. They take 60 kB of memory; as classes of attrs they would take 290 kB.
+    The three that are created for writes and for WAIT have a faster constructor of their own.
     """
 
-    __slots__: tuple[str, ...] = ()
-
-    def __eq__(self, other: object) -> bool:
-        return type(other) is type(self) and all(getattr(self, name) == getattr(other, name) for name in self.__slots__)
-
+    __match_args__: ClassVar[tuple[str, ...]] = ()
     __hash__ = None  # type: ignore[assignment]
 
+    def __init_subclass__(cls) -> None:
+        cls.__match_args__ = tuple(cls.__annotations__)  # type: ignore[misc]
+
+    def __init__(self, *values: object, **named: object) -> None:
+        vars(self).update(zip(self.__match_args__, values, strict=False), **named)
+
+    def __eq__(self, other: object) -> bool:
+        names = self.__match_args__
+        return type(other) is type(self) and all(getattr(self, name) == getattr(other, name) for name in names)
+
     def __repr__(self) -> str:
-        return f"{type(self).__name__}({', '.join(f'{name}={getattr(self, name)!r}' for name in self.__slots__)})"
+        return f"{type(self).__name__}({', '.join(repr(getattr(self, name)) for name in self.__match_args__)})"
 
 
 class Log(Value):
     """A line for the log, with Redis's text."""
 
-    __slots__ = __match_args__ = ("level", "text")
-
-    def __init__(self, level: LogLevel, text: str) -> None:
-        self.level = level
-        self.text = text
+    level: LogLevel
+    text: str
 
 
 # --- replicas --------------------------------------------------------------------------------------------------------
@@ -56,7 +61,7 @@ class SendStream(Value):
     The adapter then sends the parts that ``ReplicationFeed.next_parts`` returns, until it returns none.
     """
 
-    __slots__ = __match_args__ = ("parts",)
+    parts: list[tuple[Replica, bytes]]
 
     def __init__(self, parts: list[tuple[Replica, bytes]]) -> None:
         self.parts = parts
@@ -65,64 +70,47 @@ class SendStream(Value):
 class SendStreamSoon(Value):
     """Call ``before_sleep`` again soon, because a replica that is behind can get more of the stream."""
 
-    __slots__ = ()
-
 
 class SendToReplica(Value):
     """Queue bytes that are not part of the stream after the replica's earlier output."""
 
-    __slots__ = __match_args__ = ("replica", "data")
-
-    def __init__(self, replica: Replica, data: bytes) -> None:
-        self.replica = replica
-        self.data = data
+    replica: Replica
+    data: bytes
 
 
 class AttachReplica(Value):
     """Treat a connection as one of a replica from now on. ``session_closed`` gets this record at its end."""
 
-    __slots__ = __match_args__ = ("replica",)
-
-    def __init__(self, replica: Replica) -> None:
-        self.replica = replica
+    replica: Replica
 
 
 class CloseReplica(Value):
     """Disconnect a replica: at once, or after everything was sent."""
 
-    __slots__ = __match_args__ = ("replica", "when_sent")
-
-    def __init__(self, replica: Replica, when_sent: bool = False) -> None:
-        self.replica = replica
-        self.when_sent = when_sent
+    replica: Replica
+    when_sent: bool = False
 
 
 class DelaySmallPackets(Value):
     """Switch TCP_NODELAY off for a replica's connection (repl-disable-tcp-nodelay)."""
 
-    __slots__ = __match_args__ = ("replica",)
-
-    def __init__(self, replica: Replica) -> None:
-        self.replica = replica
+    replica: Replica
 
 
 class AnswerWait(Value):
     """Answer a client that is blocked in WAIT with the number of replicas that have its writes."""
 
-    __slots__ = __match_args__ = ("waiter", "replicas")
+    waiter: AckWaiter
+    replicas: int
 
     def __init__(self, waiter: AckWaiter, replicas: int) -> None:
-        self.waiter = waiter
-        self.replicas = replicas
+        self.waiter, self.replicas = waiter, replicas
 
 
 class CollectEffects(Value):
     """Start or stop collecting the effects of commands for the stream."""
 
-    __slots__ = __match_args__ = ("is_wanted",)
-
-    def __init__(self, is_wanted: bool) -> None:
-        self.is_wanted = is_wanted
+    is_wanted: bool
 
 
 # --- snapshots -------------------------------------------------------------------------------------------------------
@@ -135,15 +123,10 @@ class StartSnapshot(Value):
     EOF mark.
     """
 
-    __slots__ = __match_args__ = ("info", "replicas", "requirement", "is_streamed")
-
-    def __init__(
-        self, info: SaveInfo, replicas: tuple[Replica, ...], requirement: RdbRequirement, is_streamed: bool
-    ) -> None:
-        self.info = info
-        self.replicas = replicas
-        self.requirement = requirement
-        self.is_streamed = is_streamed
+    info: SaveInfo
+    replicas: tuple[Replica, ...]
+    requirement: RdbRequirement
+    is_streamed: bool
 
 
 class SendSnapshotFile(Value):
@@ -152,22 +135,15 @@ class SendSnapshotFile(Value):
     If the file cannot be opened, the adapter logs that and disconnects the replica.
     """
 
-    __slots__ = __match_args__ = ("replica",)
-
-    def __init__(self, replica: Replica) -> None:
-        self.replica = replica
+    replica: Replica
 
 
 class RemoveSnapshotFile(Value):
     """Delete ``dbfilename``, which exists only because replicas needed it."""
 
-    __slots__ = ()
-
 
 class KillSnapshotChild(Value):
     """Kill the child that writes a snapshot, because no replica waits for it any more."""
-
-    __slots__ = ()
 
 
 # --- the master and the role -----------------------------------------------------------------------------------------
@@ -176,23 +152,18 @@ class KillSnapshotChild(Value):
 class ConnectToMaster(Value):
     """Connect to the master at this address. A :class:`MasterConnection` decides what happens on the link."""
 
-    __slots__ = __match_args__ = ("host", "port")
-
-    def __init__(self, host: str, port: int) -> None:
-        self.host = host
-        self.port = port
+    host: str
+    port: int
 
 
 class DropMasterLink(Value):
     """Close the connection to the master in any state, and accept no more data from it."""
 
-    __slots__ = ()
-
 
 class SendToMaster(Value):
     """Send bytes over the established link. Without a link, there is nothing to do."""
 
-    __slots__ = __match_args__ = ("data",)
+    data: bytes
 
     def __init__(self, data: bytes) -> None:
         self.data = data
@@ -201,25 +172,17 @@ class SendToMaster(Value):
 class RoleChanged(Value):
     """Note that ``state.is_replica`` or ``state.serves_fresh_data`` may have changed."""
 
-    __slots__ = ()
-
 
 class UnblockClients(Value):
     """Send -UNBLOCKED to blocked clients, because this server becomes a replica."""
-
-    __slots__ = ()
 
 
 class PauseWrites(Value):
     """Pause writes for a coordinated failover, until :class:`ResumeWrites`."""
 
-    __slots__ = ()
-
 
 class ResumeWrites(Value):
     """End the pause of :class:`PauseWrites`. Other pauses stay."""
-
-    __slots__ = ()
 
 
 Effect: TypeAlias = (

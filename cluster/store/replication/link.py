@@ -16,7 +16,7 @@ import attrs
 
 from cluster.base.errors import YIELDING_MASTER
 from cluster.base.settings import encode_text
-from cluster.store.replication.effects import Log, LogLevel
+from cluster.store.replication.effects import Log, LogLevel, Value
 from cluster.store.replication.state import NO_OFFSET, REPLICATION_ID_LENGTH, LinkState
 from cluster.store.replication.unit_encoding import encode_command
 from cluster.store.replication.whole_stream import promising_run_id
@@ -27,7 +27,6 @@ REPLY_LINE_MAX_BYTES = 64 * 1024
 PING_WITH_DATA = b"Ping"
 """The spelling by which a starting master tells a replica that may refill it from a client."""
 EOF_MARK_BYTES = 40
-_NO_TRANSFER = -1
 _YIELDS = b"-" + YIELDING_MASTER
 _FORMATS = (b"capa", b"any-family", b"capa", b"json", b"version", b"9.1.2")
 """Valkey sends expiring fields only to a replica of version 9. Redis refuses the option, which therefore comes last."""
@@ -62,54 +61,46 @@ class HandshakeOptions:
 # --- actions ---------------------------------------------------------------------------------------------------------
 
 
-@attrs.frozen
-class Send:
+class Send(Value):
     data: bytes
 
 
-@attrs.frozen
-class GiveUp:
+class GiveUp(Value):
     """The attempt has failed. ``retry_at_once`` is True if the transfer had begun; otherwise the cron tries again."""
 
     retry_at_once: bool = False
 
 
-@attrs.frozen
-class ContinueStream:
+class ContinueStream(Value):
     """The master continues the stream from the requested offset, under the new id ``replid`` if it sent one."""
 
     replid: str | None
 
 
-@attrs.frozen
-class ExpectSnapshot:
+class ExpectSnapshot(Value):
     """A full synchronisation follows. ``offset`` is NO_OFFSET if the master did not send a valid one (old protocol)."""
 
     replid: str
     offset: int
 
 
-@attrs.frozen
-class SnapshotHeader:
+class SnapshotHeader(Value):
     """The snapshot begins. ``size_bytes`` is None if an end mark follows it."""
 
     size_bytes: int | None
 
 
-@attrs.frozen
-class SnapshotData:
+class SnapshotData(Value):
     data: bytes
 
 
-@attrs.frozen
-class SnapshotEnd:
+class SnapshotEnd(Value):
     """The snapshot is complete. ``streamed``: the master waits for an ACK before it sends the stream."""
 
     streamed: bool
 
 
-@attrs.frozen
-class StreamData:
+class StreamData(Value):
     data: bytes
 
 
@@ -133,7 +124,7 @@ class MasterHandshake:
         self._buffer = b""
         self._ended = False
         self._pending_capa_replies = 0
-        self._left_bytes = _NO_TRANSFER
+        self._left_bytes = 0
         self._eof_mark = b""
 
     def connected(self) -> list[Action]:
