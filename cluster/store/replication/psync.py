@@ -8,8 +8,6 @@ See Redis 7.0 replication.c, masterTryPartialResynchronization.
 
 from __future__ import annotations
 
-import attrs
-
 from cluster.store.replication.backlog import Backlog
 from cluster.store.replication.effects import Log
 from cluster.store.replication.state import ReplicationState
@@ -18,77 +16,34 @@ FULL_RESYNC_ID = "?"
 """The id that a replica sends to request a full synchronisation."""
 
 
-@attrs.frozen
-class PartialResync:
-    """The decision to continue: send ``reply``, then the stream from ``offset``."""
-
-    reply: bytes
-    offset: int
-    log: tuple[Log, ...]
-
-
-@attrs.frozen
-class FullResync:
-    """The decision to send a snapshot. The reply contains its offset, and must wait until it is taken."""
-
-    asked_on_purpose: bool
-    """True for the id ``?``, which does not count as a failed partial resynchronisation."""
-    log: tuple[Log, ...]
-
-
-def decide_psync(
-    state: ReplicationState, backlog: Backlog | None, replid: str, offset: int, psync2: bool, replica_name: str
-) -> PartialResync | FullResync:
-    """Decide on ``PSYNC replid offset`` of a replica. ``offset`` is the first byte that it lacks."""
+def psync_refusal(state: ReplicationState, backlog: Backlog | None, replid: str, offset: int, name: str) -> list[Log]:
+    """Return why the replica ``name`` needs a snapshot, or nothing. ``offset`` is the first byte that it lacks."""
     asked = replid.lower()
     same_history = asked == state.replid.lower()
     former_history = asked == state.replid2.lower()
     if not same_history and not (former_history and offset <= state.second_repl_offset):
         if replid.startswith(FULL_RESYNC_ID):
-            return FullResync(True, _notice(f"Full resync requested by replica {replica_name}"))
-        if not former_history:
-            return FullResync(
-                False,
-                _notice(
-                    f"Partial resynchronization not accepted: Replication ID mismatch (Replica asked for '{replid}', "
-                    f"my replication IDs are '{state.replid}' and '{state.replid2}')"
-                ),
-            )
-        return FullResync(
-            False,
-            _notice(
-                f"Partial resynchronization not accepted: Requested offset for second ID was {offset}, "
-                f"but I can reply up to {state.second_repl_offset}"
-            ),
-        )
-
+            return [Log("notice", f"Full resync requested by replica {name}")]
+        if former_history:
+            reason = f"Requested offset for second ID was {offset}, but I can reply up to {state.second_repl_offset}"
+        else:
+            my_ids = f"my replication IDs are '{state.replid}' and '{state.replid2}'"
+            reason = f"Replication ID mismatch (Replica asked for '{replid}', {my_ids})"
+        return [Log("notice", f"Partial resynchronization not accepted: {reason}")]
     if backlog is None or not backlog.can_continue_from(offset):
-        log = _notice(
-            f"Unable to partial resync with replica {replica_name} for lack of backlog (Replica request was: {offset})."
-        )
+        text = f"Unable to partial resync with replica {name} for lack of backlog (Replica request was: {offset})."
+        log = [Log("notice", text)]
         if offset > state.master_repl_offset:
-            warning = (
-                f"Warning: replica {replica_name} tried to PSYNC with an offset that is greater than "
-                "the master replication offset."
-            )
-            log = (*log, Log("warning", warning))
-        return FullResync(False, log)
+            text = f"replica {name} tried to PSYNC with an offset that is greater than the master replication offset."
+            log.append(Log("warning", f"Warning: {text}"))
+        return log
+    return []
 
-    length = backlog.next_offset - offset
-    return PartialResync(
-        reply=b"+CONTINUE %b\r\n" % state.replid.encode() if psync2 else b"+CONTINUE\r\n",
-        offset=offset,
-        log=_notice(
-            f"Partial resynchronization request from {replica_name} accepted. "
-            f"Sending {length} bytes of backlog starting from offset {offset}."
-        ),
-    )
+
+def continue_reply(replid: str, *, psync2: bool) -> bytes:
+    return b"+CONTINUE %b\r\n" % replid.encode() if psync2 else b"+CONTINUE\r\n"
 
 
 def full_resync_reply(replid: str, offset: int) -> bytes:
     """Return the reply that precedes a snapshot taken at ``offset``."""
     return b"+FULLRESYNC %b %d\r\n" % (replid.encode(), offset)
-
-
-def _notice(text: str) -> tuple[Log, ...]:
-    return (Log("notice", text),)

@@ -14,7 +14,7 @@ from cluster.base.errors import OTHER_PROCESS, CommandError
 from cluster.store.replication.effects import AttachReplica, Effect, Log, SendToReplica
 from cluster.store.replication.foreign_commands import can_run_stream
 from cluster.store.replication.manager import Replication
-from cluster.store.replication.psync import FullResync, decide_psync
+from cluster.store.replication.psync import FULL_RESYNC_ID, continue_reply, psync_refusal
 from cluster.store.replication.replica import Capability, RdbRequirement, Replica, ReplicaState, replica_name
 from cluster.store.replication.server_view import ReplicaSession
 from cluster.store.replication.state import FailoverState
@@ -79,23 +79,24 @@ def synchronise(
     feed = replication.feed
     announced = feed.announcement(session.id)
     feed.settle()
-    psync2 = Capability.PSYNC2 in announced.capabilities
     name = replica_name(session, announced)
     backlog = None if _exceeds_backlog_size(replication, replid, offset) else feed.backlog
-    decision = decide_psync(replication.state, backlog, replid, offset, psync2, name)
-    if not isinstance(decision, FullResync) and not can_run_stream(replication, announced, offset):
-        replication.sync_partial_err += 1
-        replication.effects.append(Log("notice", f"Replica {name} cannot run a command in the backlog."))
-        return synchronise_fully(replication, session, now_ms)
-    replication.effects.extend(decision.log)
-    if isinstance(decision, FullResync):
-        if not decision.asked_on_purpose:
+    refusal = psync_refusal(replication.state, backlog, replid, offset, name)
+    if not refusal and not can_run_stream(replication, announced, offset):
+        refusal = [Log("notice", f"Replica {name} cannot run a command in the backlog.")]
+    if refusal:
+        replication.effects.extend(refusal)
+        if not replid.startswith(FULL_RESYNC_ID):
             replication.sync_partial_err += 1
         return synchronise_fully(replication, session, now_ms)
+    assert backlog is not None
+    sending = f"Sending {backlog.next_offset - offset} bytes of backlog starting from offset {offset}."
+    replication.effects.append(Log("notice", f"Partial resynchronization request from {name} accepted. {sending}"))
     replication.sync_partial_ok += 1
     replica = _attach(replication, session, ReplicaState.ONLINE, now_ms)
-    replica.cursor = decision.offset
-    replication.effects.append(SendToReplica(replica, decision.reply))
+    replica.cursor = offset
+    reply = continue_reply(replication.state.replid, psync2=Capability.PSYNC2 in announced.capabilities)
+    replication.effects.append(SendToReplica(replica, reply))
     feed.add(replica)
     feed.refresh_good_replicas(now_ms)
     return replication.take()

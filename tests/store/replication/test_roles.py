@@ -16,7 +16,7 @@ from cluster.store.replication.effects import (
     SendToMaster,
     UnblockClients,
 )
-from cluster.store.replication.psync import PartialResync, decide_psync
+from cluster.store.replication.psync import psync_refusal
 from cluster.store.replication.resume_points import ResumePoint
 from cluster.store.replication.state import NO_OFFSET, NO_REPLICATION_ID, FailoverState, LinkState, ReplicationState
 from tests.store.replication.fakes import World, command, sent, session_of
@@ -103,18 +103,10 @@ def test_the_former_master_can_continue_with_its_promoted_replica() -> None:
     cached = old_master.replication.state.cached_master
     assert cached is not None
     replica.replication.feed.settle()
-    decision = decide_psync(
-        replica.replication.state,
-        replica.replication.feed.backlog,
-        cached.replid,
-        cached.applied_offset + 1,
-        True,
-        "old master",
-    )
-    assert isinstance(decision, PartialResync)
-    backlog = replica.replication.feed.backlog
+    backlog, offset = replica.replication.feed.backlog, cached.applied_offset + 1
+    assert not psync_refusal(replica.replication.state, backlog, cached.replid, offset, "old master")
     assert backlog is not None
-    assert backlog.read(decision.offset, 1 << 20) == command(b"SELECT", b"0") + command(b"SET", b"new", b"1")
+    assert backlog.read(offset, 1 << 20) == command(b"SELECT", b"0") + command(b"SET", b"new", b"1")
 
     old_master.input(old_master.replication.role.partial_sync_accepted, replica.replication.state.replid)
     assert old_master.replication.state.replid == replica.replication.state.replid
@@ -297,9 +289,9 @@ def test_a_restarted_master_lets_replicas_go_on_that_have_no_more_than_its_snaps
     world = World()
     world.input(world.replication.restore_history, MASTER_ID, 700, 0)
     state, backlog = world.replication.state, world.replication.feed.backlog
-    assert isinstance(decide_psync(state, backlog, MASTER_ID, 701, True, "r"), PartialResync)
-    assert not isinstance(decide_psync(state, backlog, MASTER_ID, 702, True, "r"), PartialResync)
-    assert not isinstance(decide_psync(state, backlog, MASTER_ID, 700, True, "r"), PartialResync)
+    assert not psync_refusal(state, backlog, MASTER_ID, 701, "r")
+    assert psync_refusal(state, backlog, MASTER_ID, 702, "r")
+    assert psync_refusal(state, backlog, MASTER_ID, 700, "r")
     assert state.replid != MASTER_ID
 
 
