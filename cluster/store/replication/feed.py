@@ -357,8 +357,11 @@ class ReplicationFeed:
     def drop(self, replica: Replica, reason: str) -> None:
         """Log the reason, and disconnect a replica."""
         self._effects.append(Log("warning", reason))
+        self.disconnect(replica)
+
+    def disconnect(self, replica: Replica, *, when_sent: bool = False) -> None:
         replica.leaving = True
-        self._effects.append(CloseReplica(replica))
+        self._effects.append(CloseReplica(replica, when_sent))
 
     # --- replicas come and go ----------------------------------------------------------------------------------------
 
@@ -419,8 +422,7 @@ class ReplicationFeed:
     def disconnect_replicas(self) -> None:
         """Disconnect all replicas, because the replication id or the history has changed. They connect again."""
         for replica in self.replicas:
-            replica.leaving = True
-            self._effects.append(CloseReplica(replica))
+            self.disconnect(replica)
 
     def find(self, host: str, port: int) -> Replica | None:
         """Return the replica with this announced address, or None."""

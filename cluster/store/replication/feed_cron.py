@@ -3,12 +3,7 @@
 from __future__ import annotations
 
 from cluster.base.unexpected_exceptions import ReportException, attempt
-from cluster.store.replication.effects import (
-    CloseReplica,
-    Effect,
-    Log,
-    SendToReplica,
-)
+from cluster.store.replication.effects import Effect, Log, SendToReplica
 from cluster.store.replication.feed import OVERCOMING, PING, ReplicationFeed
 from cluster.store.replication.replica import Replica, ReplicaState
 from cluster.store.replication.server_view import ServerView
@@ -60,8 +55,8 @@ class FeedCron:
             return
         if self._feed.exceeds_limits(replica, now_ms):
             client = self._server_view.describe_session(replica.session)
-            replica.leaving = replica.is_too_slow = True
-            self._effects.append(CloseReplica(replica))
+            replica.is_too_slow = True
+            self._feed.disconnect(replica)
             self._effects.append(Log("warning", f"Client {client} closed for {OVERCOMING}"))
             return
         timeout_ms = self._feed.settings.repl_timeout * 1000

@@ -12,16 +12,6 @@ from cluster.store.replication.manager import Replication
 from cluster.store.replication.replica import Announcement, Replica
 
 
-def note_command_for(replication: Replication, family: Family) -> list[Effect]:
-    """Note that only this family can run the master's present command. Call this before it is passed on."""
-    return _keep_from(replication, family.other, family.value)
-
-
-def note_command_of_redis_8_8(replication: Replication) -> list[Effect]:
-    """Do the same for a command of Redis 8.8. Replicas of Redis name no version, so those of 8.8 get a snapshot too."""
-    return [effect for family in Family for effect in _keep_from(replication, family, "Redis 8.8")]
-
-
 def note_type(replication: Replication, name: bytes, lacking: list[Replica]) -> list[Effect]:
     """Note that the current command needs a module type, and disconnect the replicas that lack it."""
     backlog, master = replication.feed.backlog, replication.state.master
@@ -36,7 +26,8 @@ def note_type(replication: Replication, name: bytes, lacking: list[Replica]) -> 
     return effects
 
 
-def _keep_from(replication: Replication, family: Family, runner: str) -> list[Effect]:
+def keep_from(replication: Replication, family: Family, runner: str) -> list[Effect]:
+    """Keep the master's present command, which only ``runner`` runs, from a family. Call this before passing it on."""
     backlog, master = replication.feed.backlog, replication.state.master
     if backlog is not None and master is not None:
         backlog.unreadable_until[family] = master.read_offset

@@ -15,9 +15,7 @@ shouldStartChildReplication), rdb.c (rdbPopulateSaveInfo).
 from __future__ import annotations
 
 from cluster.base.compat.families import Family
-from cluster.base.settings import Settings
 from cluster.store.replication.effects import (
-    CloseReplica,
     DelaySmallPackets,
     Effect,
     KillSnapshotChild,
@@ -32,24 +30,16 @@ from cluster.store.replication.feed import ReplicationFeed
 from cluster.store.replication.psync import full_resync_reply
 from cluster.store.replication.replica import Capability, RdbRequirement, Replica, ReplicaState
 from cluster.store.replication.server_view import SaveInfo, ServerView
-from cluster.store.replication.state import ReplicationState
 from cluster.store.replication.unit_encoding import NO_DATABASE
 
 
 class FullSync:
     """The replicas that wait for a snapshot, and the snapshots for them."""
 
-    def __init__(
-        self,
-        state: ReplicationState,
-        feed: ReplicationFeed,
-        settings: Settings,
-        server_view: ServerView,
-        effects: list[Effect],
-    ) -> None:
-        self.state = state
+    def __init__(self, feed: ReplicationFeed, server_view: ServerView, effects: list[Effect]) -> None:
+        self.state = feed.state
         self.feed = feed
-        self.settings = settings
+        self.settings = feed.settings
         self._server_view = server_view
         self._effects = effects
         self.count = 0
@@ -194,7 +184,7 @@ class FullSync:
         self._log("warning", "BGSAVE for replication failed")
         for replica in self._waiting():
             self._effects.append(SendToReplica(replica, b"-ERR BGSAVE failed, replication can't continue\r\n"))
-            self._let_go(replica)
+            self.feed.disconnect(replica, when_sent=True)
 
     def done(self, success: bool, is_streamed: bool, now_ms: int) -> None:
         """Handle the end of the child. For a streamed snapshot, the replicas have received all of it."""
@@ -203,8 +193,7 @@ class FullSync:
                 continue
             if not success:
                 self._log("warning", "SYNC failed. BGSAVE child returned an error")
-                replica.leaving = True
-                self._effects.append(CloseReplica(replica))
+                self.feed.disconnect(replica)
             elif is_streamed:
                 self._streamed(replica, now_ms)
             else:
@@ -221,17 +210,12 @@ class FullSync:
         if self.feed.put_online(replica, now_ms):
             replica.start_stream_on_ack = not replica.acknowledged_early
         else:
-            self._let_go(replica)
+            self.feed.disconnect(replica, when_sent=True)
 
     def file_sent(self, replica: Replica, now_ms: int) -> None:
         """Continue with the stream after the whole snapshot file was passed to the replica's connection."""
         if replica.state is ReplicaState.SEND_BULK and not self.feed.put_online(replica, now_ms):
-            self._let_go(replica)
-
-    def _let_go(self, replica: Replica) -> None:
-        """Disconnect a replica that gets no stream, after all data was sent."""
-        replica.leaving = True
-        self._effects.append(CloseReplica(replica, when_sent=True))
+            self.feed.disconnect(replica, when_sent=True)
 
     def replica_gone(self, was: ReplicaState) -> None:
         """Kill a running snapshot if the replica that has left in state ``was`` was the only one to need it."""

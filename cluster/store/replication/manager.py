@@ -46,8 +46,8 @@ class Replication:
         """The effects that the rules have collected during this input; :meth:`take` returns them."""
         self.feed = ReplicationFeed(self.state, settings, server_view, self.effects)
         self.feed_cron = FeedCron(self.feed, server_view, self.effects, report_exception)
-        self.full_sync = FullSync(self.state, self.feed, settings, server_view, self.effects)
-        self.role = Role(self.state, self.feed, settings, server_view, self.effects)
+        self.full_sync = FullSync(self.feed, server_view, self.effects)
+        self.role = Role(self.feed, server_view, self.effects)
         self.failover = CoordinatedFailover(self.state, self.feed, self.role, self.effects)
         self.guard = EmptyMasterGuard(self.state, settings, server_view, self.effects)
         self.sync_partial_ok = 0
@@ -159,18 +159,17 @@ class Replication:
         return self.take()
 
     def restore_history(
-        self, replid: str, offset: int, stream_database: int, now_ms: int, *, as_replica: bool | None = None
+        self, replid: str, offset: int, stream_database: int, now_ms: int, *, as_replica: bool
     ) -> list[Effect]:
         """Restore the position in a replication stream from a snapshot that was loaded at the start.
 
-        A replica (by directive, or by ``as_replica`` from the cluster state) tries to continue from there. A master
-        cannot: after the snapshot it may have sent further writes, which only its replicas have. However, a replica
-        that has no more than the snapshot can continue with it.
+        A replica tries to continue from there. A master cannot: after the snapshot it may have sent further writes,
+        which only its replicas have. However, a replica that has no more than the snapshot can continue with it.
         """
         state = self.state
         # A new shard's first snapshot is empty, and stays for long.
         state.has_complete_data = self.server_view.has_keys()
-        if state.is_replica if as_replica is None else as_replica:
+        if as_replica:
             state.replid = replid
             state.master_repl_offset = offset
             self.role.cache_myself(now_ms, stream_database)

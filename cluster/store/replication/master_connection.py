@@ -145,7 +145,7 @@ class MasterConnection:
             if replication.guard.refused(self.handshake.refusal, now_ms) or retry_at_once:
                 replication.role.retry_link(now_ms)
             else:
-                replication.role.handshake_failed()
+                replication.role.cancel_link()
         return replication.take()
 
     def failed(self, reason: str) -> list[Effect]:
@@ -153,7 +153,7 @@ class MasterConnection:
         if self.is_closed:
             return []
         self._log(reason)
-        self._replication.role.handshake_failed()
+        self._replication.role.cancel_link()
         return self._replication.take()
 
     def lost(self, reason: str, now_ms: int, *, in_order: bool = False) -> list[Effect]:
@@ -176,7 +176,7 @@ class MasterConnection:
             else:
                 self._log("Master did not respond to command during SYNC handshake")
             if replication.state.is_replica:
-                replication.role.handshake_failed()
+                replication.role.cancel_link()
         return replication.take()
 
     def _judge_end(self, in_order: bool) -> None:

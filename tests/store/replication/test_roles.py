@@ -266,7 +266,7 @@ def test_a_stream_into_memory_ends_with_its_master() -> None:
 def test_a_restarted_replica_asks_to_go_on_from_its_snapshot() -> None:
     world = World()
     world.replication.follow_at_start("10.0.0.1", 7000)
-    world.input(world.replication.restore_history, MASTER_ID, 700, 2)
+    world.input(world.replication.restore_history, MASTER_ID, 700, 2, as_replica=True)
     cached = world.replication.state.cached_master
     assert cached is not None
     assert (cached.replid, cached.applied_offset, cached.database) == (MASTER_ID, 700, 2)
@@ -287,7 +287,7 @@ def test_a_restarted_replica_of_a_cluster_goes_on_in_the_database_of_its_snapsho
 
 def test_a_restarted_master_lets_replicas_go_on_that_have_no_more_than_its_snapshot() -> None:
     world = World()
-    world.input(world.replication.restore_history, MASTER_ID, 700, 0)
+    world.input(world.replication.restore_history, MASTER_ID, 700, 0, as_replica=False)
     state, backlog = world.replication.state, world.replication.feed.backlog
     assert not psync_refusal(state, backlog, MASTER_ID, 701, "r")
     assert psync_refusal(state, backlog, MASTER_ID, 702, "r")
@@ -388,7 +388,7 @@ def test_a_link_is_lost_once() -> None:
 def test_a_failed_handshake_is_repeated_by_the_cron() -> None:
     world = World()
     world.input(world.replication.set_master, "10.0.0.1", 7000)
-    world.input(world.replication.role.handshake_failed)
+    world.input(world.replication.role.cancel_link)
     world.effects.clear()
     world.seconds(1)
     assert world.orders == [ConnectToMaster("10.0.0.1", 7000)]
@@ -460,7 +460,7 @@ def test_promotion_while_the_snapshot_arrives() -> None:
     assert world.replication.state.link is LinkState.NONE
     assert world.replication.state.transfer is None
     world.input(world.replication.retry_link)
-    world.input(world.replication.role.handshake_failed)
+    world.input(world.replication.role.cancel_link)
     world.seconds(2)
     assert world.replication.state.link is LinkState.NONE
 
