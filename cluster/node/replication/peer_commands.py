@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Sequence
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self
 
 from cluster.base.machine import MACHINE
@@ -34,16 +33,16 @@ class PeerConnection:
         self._reader = ReplyReader()
 
     @classmethod
-    async def open(cls, server: Server, host: str, port: int, *, uses_tls: bool, logs_in: bool = True) -> Self:
-        """Connect and log in."""
-        settings = server.settings
-        sock = await open_connection(host, port, settings.bind_source_addr)
+    async def open(
+        cls, server: Server, host: str, port: int, *, uses_tls: bool, logins: Sequence[Sequence[bytes]] | None = None
+    ) -> Self:
+        """Connect and log in: with these commands, or by default as for replication."""
+        sock = await open_connection(host, port, server.settings.bind_source_addr)
         if uses_tls:
             sock = await encrypt_link(server, sock, peer=(host, port))
         connection = cls(server, sock)
         try:
-            if logs_in:
-                await connection.ask(*server.acl_adapter.login_commands(host, port))
+            await connection.ask(*(server.acl_adapter.login_commands(host, port) if logins is None else logins))
         except BaseException:
             connection.close()
             raise
@@ -103,8 +102,6 @@ class PeerConnection:
         self._server.reactor.busy_tasks += 1
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_exception: object) -> None:
         self._server.reactor.busy_tasks -= 1
         self._socket.close()

@@ -141,7 +141,7 @@ class ReplicaTypes:
         try:
             with trio.move_on_after(QUERY_TIMEOUT_MS / 1000):
                 uses_tls = server.settings.tls_replication
-                with await PeerConnection.open(server, *address, uses_tls=uses_tls, logs_in=False) as link:
+                with await PeerConnection.open(server, *address, uses_tls=uses_tls, logins=()) as link:
                     questions = (b"INFO", b"replication"), (b"INFO", b"server"), (b"INFO", b"modules")
                     *_, role, identity, modules = await link.ask(*self._logins(replica), *questions)
                     info = None if is_another_server(role, identity, server.run_id) else modules
