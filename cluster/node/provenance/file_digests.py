@@ -28,6 +28,10 @@ def aof_paths(server: Server) -> list[str]:
     return [directory.path(file.name) for file in directory.manifest.files]
 
 
+def aof_sidecar_base(server: Server) -> str:
+    return server.aof.directory.path(server.settings.appendfilename)
+
+
 def content_digest(paths: Iterable[str]) -> str:
     """Return a digest that a copy of the files has too. Missing and empty files add nothing."""
     content = hashlib.blake2b(digest_size=DIGEST_BYTES)
