@@ -548,18 +548,6 @@ class FrameDecoder:
     body, it gets the same Header, which is immutable and depends on no other bytes.
     """
 
-    __slots__ = (
-        "_counts",
-        "_data",
-        "_head",
-        "_header",
-        "_later",
-        "_missing_bytes",
-        "_start",
-        "packet_bytes",
-        "reads_batches",
-    )
-
     def __init__(self) -> None:
         self._data = b""
         self._start = 0

@@ -48,26 +48,6 @@ class StreamError(Exception):
 class StreamParser:
     """The parser of a stream: feed it with data, take commands, and release the bytes of the taken ones."""
 
-    __slots__ = (
-        "_argv",
-        "_base",
-        "_buffer",
-        "_bulk_length",
-        "_end",
-        "_ends",
-        "_ends_base",
-        "_gathered",
-        "_last_start",
-        "_parsed",
-        "_pause",
-        "_pause_left",
-        "_position",
-        "_released",
-        "_words",
-        "ahead",
-        "next_ahead",
-    )
-
     def __init__(self) -> None:
         self._buffer = b""
         self._base = 0
