@@ -7,7 +7,6 @@ has other characters than digits. Other mistakes are refused with the one messag
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 from typing import Any, Final
 
 import attrs
@@ -24,10 +23,11 @@ from cluster.slots.ranges import (
     ALL_SLOT_BITS,
     Direction,
     OpenSlot,
+    SlotRange,
     SlotRangeError,
-    bits_to_slots,
     is_node_id,
     parse_slot_field,
+    ranges_to_bits,
 )
 
 CORRUPTED: Final = "Unrecoverable error: corrupted cluster config file."
@@ -77,7 +77,7 @@ class _Reader:
     myself: Node | None = None
     masters: list[tuple[Node, Node]] = attrs.field(factory=list)
     """(replica, master), in the order read."""
-    slots: list[tuple[Node, list[str]]] = attrs.field(factory=list)
+    slots: list[tuple[Node, list[SlotRange | OpenSlot]]] = attrs.field(factory=list)
     shard_id: str = ""
     epochs: dict[str, int] = attrs.field(factory=lambda: {"currentepoch": 0, "lastvoteepoch": 0})
     variables: dict[Variable, object] = attrs.field(factory=dict)
@@ -127,23 +127,21 @@ class _Reader:
         node.config_epoch = self._number(epoch, _UINT64_MAX)
         if node.is_replica and not master_id.startswith("-"):
             node.config_epoch = 0  # The line shows the epoch of its master.
-        # Checked here already, so that an error can name the line. finish() reads the slots again.
-        self.slots.append((node, [piece for piece in words[_FIELDS_BEFORE_SLOTS:] if self._is_sound(piece)]))
+        self.slots.append((node, list(filter(None, map(self._slot_field, words[_FIELDS_BEFORE_SLOTS:])))))
 
-    def _is_sound(self, piece: str) -> bool:
-        """Return whether a slot or a range can be read.
+    def _slot_field(self, piece: str) -> SlotRange | OpenSlot | None:
+        """Read a slot, a range or an open slot.
 
         Some mistakes make Redis assign other slots than the text names. Such a piece is skipped with a warning.
         """
         try:
-            parse_slot_field(piece)
+            return parse_slot_field(piece)
         except SlotRangeError:
             ends = [_leading_number(end) for end in piece.split("-", 1)]
             if piece.startswith("[") or not all(0 <= slot < SLOT_COUNT for slot in ends):
                 raise
             self.warnings.append(f"Skipping '{piece}' in the cluster config file: not a slot or a range of slots")
-            return False
-        return True
+            return None
 
     def _number(self, text: str, maximum: int) -> int:
         """Return the number that ``text`` begins with, and add a warning if other characters follow."""
@@ -213,23 +211,14 @@ class _Reader:
         state.current_epoch = state.max_epoch()  # A file that was edited by hand can name a smaller one.
         return LoadedConfig(state, tuple(self.warnings))
 
-    def _assign(self, state: ClusterState, node: Node, pieces: Iterable[str]) -> None:
-        for piece in map(parse_slot_field, pieces):
+    def _assign(self, state: ClusterState, node: Node, pieces: list[SlotRange | OpenSlot]) -> None:
+        claimed = ranges_to_bits(piece for piece in pieces if isinstance(piece, SlotRange))
+        state.assign_slots(claimed & self.free_slots, node)  # If two lines claim a slot, the first one gets it.
+        self.free_slots &= ~claimed
+        for piece in pieces:
             if isinstance(piece, OpenSlot):
-                peer = self._node(piece.node_id)
-                if piece.direction is Direction.MIGRATING:
-                    state.set_migrating(piece.slot, peer)
-                else:
-                    state.set_importing(piece.slot, peer)
-                continue
-            claimed = (1 << piece.end + 1) - (1 << piece.start)
-            gained = claimed & self.free_slots  # If two lines claim a slot, the first one gets it.
-            self.free_slots ^= gained
-            if gained == claimed:
-                state.assign_free_range(piece.start, piece.end, node)
-            else:
-                for slot in bits_to_slots(gained):
-                    state.assign_slot(slot, node)
+                set_open = state.set_migrating if piece.direction is Direction.MIGRATING else state.set_importing
+                set_open(piece.slot, self._node(piece.node_id))
 
 
 def _leading_number(text: str) -> int:
