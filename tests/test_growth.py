@@ -24,7 +24,7 @@ from cluster.store.sessions.key_positions import key_positions_or_none
 from cluster.store.sessions.registry import read_records
 from tests.node.config.config_support import loaded
 from tests.store.persistence.compact_samples import stored, stream, stream_node
-from tests.support.cluster_bus import HELLO_BYTES, ME
+from tests.support.cluster_bus import HELLO_BYTES, ME, fed_items
 from tests.support.sessions import ServerHarness
 from tests.support.wire import encode as encode_request
 
@@ -50,7 +50,7 @@ def _pipeline(size: int) -> Callable[[], object]:
 
 def _packets(size: int) -> Callable[[], object]:
     data = HELLO_BYTES * size
-    return lambda: list(FrameDecoder().feed(data))
+    return lambda: list(fed_items(FrameDecoder(), data))
 
 
 def _pending_entries(size: int) -> Callable[[], object]:

@@ -25,6 +25,7 @@ from cluster.gossip.transport.token_handshake import (
 from cluster.gossip.wire import codec
 from cluster.gossip.wire import messages as bus
 from tests.fuzz.target import MANY, Target, halves
+from tests.support.cluster_bus import fed_items
 
 # Requests -------------------------------------------------------------------------------------------------------------
 
@@ -171,7 +172,7 @@ def bus_target() -> Target:
         items: list[object] = []
         try:
             for chunk in chunks:
-                items.extend(decoder.feed(chunk))
+                items.extend(fed_items(decoder, chunk))
         except BusError:
             return items, True
         return items, False
@@ -182,7 +183,7 @@ def bus_target() -> Target:
         return data[: _SLOTS.start] + bitmap + data[_SLOTS.start :]
 
     def parse(data: bytes) -> object:
-        for item in codec.FrameDecoder().feed(packet_of(data, crc32(data))):
+        for item in fed_items(codec.FrameDecoder(), packet_of(data, crc32(data))):
             if isinstance(item, codec.Discarded):
                 return min(item.type_number, 16), item.level
             return item.header.type, type(item.body)

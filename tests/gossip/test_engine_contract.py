@@ -203,13 +203,6 @@ def test_debug_drop_cluster_packet_filter_drops_messages_of_the_given_type() -> 
     assert b.is_fail
 
 
-def test_meet_with_another_protocol_version_is_ignored() -> None:
-    bench = EngineHarness()
-
-    assert bench.hear(stranger("x"), MessageType.MEET, version=2) == []
-    assert list(bench.state.nodes) == [MY_ID]
-
-
 def test_message_with_the_receivers_own_node_id_changes_no_state() -> None:
     bench = EngineHarness(slots=[1], epoch=1)
 

@@ -30,6 +30,7 @@ from cluster.gossip.wire.messages import (
 )
 from cluster.slots.hashing import key_slot
 from cluster.slots.ranges import slots_to_bitmap
+from tests.support.cluster_bus import fed_items
 from tests.support.servers import RealRedis
 from tests.support.waiting import PATIENCE, eventually
 
@@ -64,7 +65,7 @@ class BusSocket:
             chunk = self.sock.recv(65536)
             assert chunk, "the server closed the bus connection"
             self._record(chunk)
-            for item in self._decoder.feed(chunk):
+            for item in fed_items(self._decoder, chunk):
                 assert isinstance(item, Message), item
                 self._pending.append(item)
         raise AssertionError(f"no {types} within {DEADLINE_S} s")

@@ -32,7 +32,7 @@ from cluster.sentinel.hello_message import parse as parse_hello
 from cluster.slots.migration_engine import MigrationEngine
 from tests.limits.rows import MIB, capped, error_in, raises, row
 from tests.node.config.config_support import loaded
-from tests.support.cluster_bus import PEER, message
+from tests.support.cluster_bus import PEER, fed_items, message
 from tests.support.engines import EngineHarness, logged, of_kind
 
 
@@ -46,7 +46,7 @@ def breaks_the_link(name: str, data: bytes) -> None:
     @row(name)
     def feed() -> None:
         with pytest.raises(BusError):
-            capped(lambda: list(FrameDecoder().feed(data)))
+            capped(lambda: list(fed_items(FrameDecoder(), data)))
 
 
 breaks_the_link("Pub/Sub packet on the cluster bus", packet(MessageType.PUBLISH, MAX_PACKET_BYTES + 1))
@@ -56,7 +56,7 @@ breaks_the_link("any other packet of the cluster bus", packet(MessageType.PING, 
 @row("packet from an unknown node")
 def _packet_from_an_unknown_node() -> None:
     decoder = FrameDecoder()
-    assert list(decoder.feed(packet(MessageType.PUBLISH, MAX_PACKET_BYTES))) == []
+    assert list(fed_items(decoder, packet(MessageType.PUBLISH, MAX_PACKET_BYTES))) == []
     assert decoder.sender == PEER  # The bus compares it with the known nodes, see gossip/transport/test_bus.py.
 
 
@@ -106,7 +106,7 @@ def _token_file() -> None:
 def _extension_of_a_packet() -> None:
     data = packet(MessageType.PING, 2264, mflags=MessageFlags.EXT_DATA)
     data = data[:174] + b"\0\1" + data[176:]
-    [item] = capped(lambda: list(FrameDecoder().feed(data + struct.pack(">IHH", 1 << 31, 0, 0))))
+    [item] = capped(lambda: list(fed_items(FrameDecoder(), data + struct.pack(">IHH", 1 << 31, 0, 0))))
     assert isinstance(item, Discarded)
 
 

@@ -21,7 +21,6 @@ BusError before it is buffered.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from functools import cache, lru_cache
 from struct import Struct
 from typing import Any, Final, final
@@ -36,7 +35,6 @@ from cluster.gossip.wire.messages import (
     EMPTY,
     GOSSIP_TYPES,
     MESSAGE_NAMES,
-    PROTOCOL_VERSION,
     Body,
     Empty,
     Fail,
@@ -55,6 +53,7 @@ from cluster.gossip.wire.profiles import NO_PROFILE, TEXT_LENGTH_MAX, Profile
 from cluster.slots.ranges import NODE_ID_LENGTH
 
 SIGNATURE: Final = b"RCmb"
+PROTOCOL_VERSION: Final = 1
 
 # An address has 46 bytes (NET_IP_STR_LEN). The last one is always zero, because receivers read a C string.
 # Redis reserves the 30 bytes before the plain port. They begin with Header.members, persistence level, condition,
@@ -167,7 +166,7 @@ def encode(message: Message, *, in_batches: bool = False) -> bytes:
     head = HEADER.pack(
         SIGNATURE,
         HEADER_BYTES + len(payload),
-        header.version,
+        PROTOCOL_VERSION,
         header.port,
         header.type,
         count,
@@ -579,11 +578,6 @@ class FrameDecoder:
     def begins_with(self, head: bytes) -> bool:
         """Return whether the unfinished packet begins with these bytes, which are fewer than those of a header."""
         return self._data.startswith(head, self._start)
-
-    def feed(self, chunk: bytes | bytearray) -> Iterator[Message | Discarded]:
-        """Add ``chunk`` at once, and return an iterator that takes the packets."""
-        self.add(bytes(chunk))
-        return iter(self.take, None)
 
     def add(self, chunk: bytes) -> None:
         """Store the next bytes of the stream."""

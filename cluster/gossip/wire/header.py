@@ -12,8 +12,6 @@ from cluster.gossip.wire.publish import Publish
 if TYPE_CHECKING:
     from cluster.gossip.wire.messages import Body
 
-PROTOCOL_VERSION: Final = 1
-
 
 class MessageType(enum.IntEnum):
     """``CLUSTERMSG_TYPE_*``."""
@@ -53,7 +51,7 @@ NO_MESSAGE_FLAGS: Final = MessageFlags(0)
 class Header:
     """The header of every message, about its sender (clusterMsg without ``data``).
 
-    It lacks ``totlen``, ``count`` and ``extensions``: these follow from the body, and codec.py writes and checks them.
+    It lacks the constant ``ver``, and the lengths that follow from the body. codec.py writes and checks them.
     Messages share headers, so a header is never changed.
     """
 
@@ -76,7 +74,6 @@ class Header:
     my_ip: str = ""
     """The address that the sender announces. If empty, the address of the socket counts."""
     mflags: MessageFlags = NO_MESSAGE_FLAGS
-    version: int = PROTOCOL_VERSION
     members: int = 0
     """The digest of the ids of all nodes that the sender knows (see pong_table.py). Redis leaves these bytes 0."""
     persistence_level: int = 0

@@ -17,7 +17,6 @@ import attrs
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.state import MESSAGE_TYPE_COUNT
 from cluster.gossip.wire.header import NO_MESSAGE_FLAGS as NO_MESSAGE_FLAGS
-from cluster.gossip.wire.header import PROTOCOL_VERSION as PROTOCOL_VERSION
 from cluster.gossip.wire.header import Header as Header
 from cluster.gossip.wire.header import Message as Message
 from cluster.gossip.wire.header import MessageFlags as MessageFlags

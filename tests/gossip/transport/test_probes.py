@@ -17,6 +17,7 @@ from cluster.base.settings import Settings
 from cluster.gossip.transport import probes
 from cluster.gossip.transport.probes import Probe
 from cluster.gossip.wire.codec import FrameDecoder
+from tests.support.cluster_bus import fed_items
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.linux  # Only Linux tells which bytes are confirmed.
@@ -103,7 +104,7 @@ def test_tcp_probe_reconnects_before_its_bytes_add_up_to_a_complete_bus_packet(
     peer: Peer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     decoder = FrameDecoder()
-    assert not list(decoder.feed(probes.BUS_HEAD.ljust(probes.BYTES_MAX, b"\0")))
+    assert not list(fed_items(decoder, probes.BUS_HEAD.ljust(probes.BYTES_MAX, b"\0")))
     monkeypatch.setattr(probes, "BYTES_MAX", 2 * len(probes.BUS_HEAD) + 4)
     peer.await_answers()
     first = peer.accept()
