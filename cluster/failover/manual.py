@@ -82,12 +82,12 @@ def on_header(ctx: Context, sender: Node, header: Header) -> None:
         )
 
 
-def on_pause_request(ctx: Context, link: Link, sender: Node | None, master_id: str | None = None) -> None:
+def on_pause_request(ctx: Context, link: Link, sender: Node | None, message: Message) -> None:
     """Pause clients' writes because a replica of this master asks for it (MFSTART).
 
-    ``master_id`` is the master that the request names. It can overtake the news of CLUSTER REPLICATE.
+    The master that the request names counts too, because it can overtake the news of CLUSTER REPLICATE.
     """
-    myself = ctx.state.myself
+    myself, master_id = ctx.state.myself, message.header.master_id
     if sender is None or not (sender.master is myself or (master_id == myself.node_id and myself.is_master)):
         return
     reset(ctx)
@@ -101,10 +101,6 @@ def on_pause_request(ctx: Context, link: Link, sender: Node | None, master_id: s
 
 def register(ctx: Context) -> None:
     """Register this module's message handlers and hooks."""
-
-    def handle(link: Link, sender: Node | None, message: Message) -> None:
-        on_pause_request(ctx, link, sender, message.header.master_id)
-
-    ctx.handlers[MessageType.MFSTART] = handle
+    ctx.handlers[MessageType.MFSTART] = lambda link, sender, message: on_pause_request(ctx, link, sender, message)
     ctx.hooks.on_header.append(lambda sender, header: on_header(ctx, sender, header))
     ctx.hooks.on_new_master.append(lambda: reset(ctx))

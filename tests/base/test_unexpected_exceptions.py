@@ -127,7 +127,7 @@ def test_a_replica_that_raises_does_not_stop_the_cron_of_replication(monkeypatch
 
 def test_a_peer_that_raises_does_not_stop_the_tick(monkeypatch: pytest.MonkeyPatch) -> None:
     bench, reports = EngineHarness(), Reports()
-    bench.engine._ctx.report_exception = reports
+    bench.engine.context.report_exception = reports
     peers = [bench.peer(letter) for letter in "abcd"]
     beats = bench.engine._gossip._heartbeats
     monkeypatch.setattr(beats, "_ping_or_suspect", _failing_for(peers[0], beats._ping_or_suspect))

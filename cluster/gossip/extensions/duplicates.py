@@ -161,14 +161,10 @@ class Duplicates:
         silent_ms = ctx.age_ms(max(node.ping_sent_ms or dispute.since_ms, node.data_received_ms))
         if silent_ms < min(SILENCE_MS + 2 * node.round_trip_ms, ctx.node_timeout_ms):
             return False
-        if silent_ms > ctx.node_timeout_ms or not (witness.inbound or _has_carried_answer(node, witness)):
+        if silent_ms > ctx.node_timeout_ms or not (witness.inbound or node.has_answered_on_link):
             return not ctx.has_unread_input(witness)
         # The known process has this socket, so its kernel acknowledges bytes while it lives. Only ticks learn of that.
         return is_tick and not witness.is_acknowledged and not ctx.has_unread_input(witness)
-
-
-def _has_carried_answer(node: Node, link: Link) -> bool:
-    return node.answered_link_created_ms == link.created_ms
 
 
 def _may_be_duplicate(node: Node, link: Link, header: Header) -> bool:

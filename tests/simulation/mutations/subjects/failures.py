@@ -15,7 +15,7 @@ MUTATIONS = [
     Mutation(
         "sleeper-serves",
         "cluster/gossip/failure_detection/health.py",
-        "    if stalled_ms >= stall_limit_ms(ctx):",
+        "    if stalled_ms >= max(ctx.node_timeout_ms, STALL_MS_MIN):",
         "    if False:",
         "a master that was stopped serves at once when it wakes, although it was replaced",
         "frozen-master",
