@@ -100,7 +100,6 @@ def on_pause_request(ctx: Context, link: Link, sender: Node | None, message: Mes
 
 
 def register(ctx: Context) -> None:
-    """Register this module's message handlers and hooks."""
     ctx.handlers[MessageType.MFSTART] = lambda link, sender, message: on_pause_request(ctx, link, sender, message)
     ctx.hooks.on_header.append(lambda sender, header: on_header(ctx, sender, header))
     ctx.hooks.on_new_master.append(lambda: reset(ctx))

@@ -103,6 +103,5 @@ def _may_vote_again(ctx: Context, master: Node, candidate: Node, header: Header)
 
 
 def register(ctx: Context) -> None:
-    """Register this module's message handlers and hooks."""
     ctx.handlers[MessageType.FAILOVER_AUTH_REQUEST] = lambda _link, node, message: on_vote_request(ctx, node, message)
     ctx.hooks.on_config.append(lambda sender, header: vote_denials.inform_replica(ctx, sender, header))

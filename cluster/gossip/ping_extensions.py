@@ -23,7 +23,6 @@ _READS_ALL: Final = int(NodeFlags.EXTENSIONS_SUPPORTED)
 
 
 def my_profile(settings: Settings) -> Profile:
-    """Return the profile that this node announces."""
     return Profile(
         _as_on_bus(settings.cluster_announce_human_nodename),
         settings.cluster_announce_client_ipv4,

@@ -54,7 +54,6 @@ def remove(ctx: Context, *names: str) -> None:
 
 
 def remove_for(ctx: Context, node: Node) -> None:
-    """End all invitations that name ``node``."""
     remove(ctx, node.node_id, node.expected_id, bus_address(node.ip, node.bus_port))
 
 

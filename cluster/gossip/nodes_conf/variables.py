@@ -23,8 +23,6 @@ class Notation(NamedTuple):
 
 
 class Variable(NamedTuple):
-    """A row of the table."""
-
     name: str
     path: str
     """The field's dotted path in ClusterState."""

@@ -51,8 +51,6 @@ class Credentials(NamedTuple):
 
 
 class Admission:
-    """The rules of admission for one node."""
-
     def __init__(self, state: ClusterState, settings: Settings, admins: Administrators, keys: MemberKeys) -> None:
         self._state, self._settings, self._admins, self._keys = state, settings, admins, keys
         self._password_hashes: Sequence[bytes] | None = None

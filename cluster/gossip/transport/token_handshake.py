@@ -50,8 +50,6 @@ HEAD_BYTES: Final = 16
 
 
 class Outcome(enum.Enum):
-    """The state of a handshake."""
-
     OPEN = enum.auto()
     PROVEN = enum.auto()
     OTHER_TOKEN = enum.auto()

@@ -31,8 +31,6 @@ QUERY_TIMEOUT_MS: Final = 2000
 
 
 class ReplicaTypes:
-    """The checks of one server."""
-
     def __init__(self, server: Server) -> None:
         self._server = server
         self._examples: dict[AddedType, tuple[int, bytes]] = {}

@@ -23,8 +23,6 @@ class FailoverRefused(Exception):
 
 
 class CoordinatedFailover:
-    """The state of a master's failover."""
-
     def __init__(self, state: ReplicationState, feed: ReplicationFeed, role: Role, effects: list[Effect]) -> None:
         self._state = state
         self._feed = feed

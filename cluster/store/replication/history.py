@@ -56,8 +56,6 @@ class Span(NamedTuple):
 
 @attrs.frozen
 class ReplicationHistory:
-    """The replication history of one data set."""
-
     position: Span | None = None
     """The span that has all writes of the data set. None if no stream has counted its last writes."""
     ancestors: tuple[Span, ...] = ()

@@ -139,7 +139,6 @@ def deleted_names(stream: bytes) -> set[bytes] | None:
 
 
 def count_writes(commands: Iterable[tuple[int, Command]], keys_of: Callable[[Command], list[bytes]]) -> WriteCounts:
-    """Count the writes among the commands."""
     counts = WriteCounts()
     for database, command in commands:
         if command[0].upper() not in _NO_WRITES:
