@@ -6,6 +6,7 @@ import pytest
 
 from cluster.store.keyspace.effects import Housekeeping
 from cluster.store.replication.backlog import Backlog
+from cluster.store.replication.effects import Log
 from cluster.store.replication.feed import KEPT_BYTES_MAX
 from cluster.store.replication.lost_writes import (
     LostStream,
@@ -73,8 +74,11 @@ def test_the_configured_size_decides_whether_a_replica_continues(
     world.write(b"SET", b"k", bytes(megabytes << 20))
     world.sleep()
 
-    synchronise(replication, world.session(), replication.state.replid, shared + 1, world.now_ms)
+    effects = synchronise(replication, world.session(), replication.state.replid, shared + 1, world.now_ms)
 
+    missing_bytes = replication.state.master_repl_offset - shared
+    accepted = f"accepted. Sending {missing_bytes} bytes of backlog starting from offset {shared + 1}."
+    assert any(isinstance(effect, Log) and effect.text.endswith(accepted) for effect in effects) == continues
     assert (replication.sync_partial_ok, replication.sync_partial_err) == (continues, not continues)
     assert backlog_start(world) <= shared + 1
 
