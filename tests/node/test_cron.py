@@ -17,18 +17,8 @@ from tests.support.fake_clock import FakeClock
 from tests.support.sessions import ServerHarness
 
 
-@pytest.fixture(autouse=True)
-def _without_connections(bench: ServerHarness) -> None:
-    bench.server.migrate_connections = _NoConnections()  # type: ignore[assignment]
-
-
 def _fail() -> None:
     raise ZeroDivisionError
-
-
-class _NoConnections:
-    def close_idle(self, now_ms: int) -> None:
-        pass
 
 
 def _with_jobs(bench: ServerHarness, *jobs: tuple[int, object]) -> Cron:

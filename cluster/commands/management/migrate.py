@@ -395,7 +395,7 @@ class _SlicedMigration:
         self._blocked = BlockedState("migrate", None, lambda: None)
         self._hold(first)
         self._exchange = client.server.migrate_connections.exchange(
-            client.server, migration.host, migration.port, migration.timeout_ms, self
+            migration.host, migration.port, migration.timeout_ms, self
         )
 
     def begin(self) -> None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import errno
 import os
-import random
 import socket
 import ssl
 from collections import deque
@@ -24,6 +23,7 @@ from cluster.base.machine import MACHINE
 from cluster.base.unexpected_exceptions import attempt
 from cluster.gossip.transport.sockets import begin_connection
 from cluster.node.threads import start_in_thread
+from cluster.node.tls.server_names import server_name_of
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -79,19 +79,8 @@ class MigrateConnection:
 class MigrateConnections:
     """The cached connections of one server, by target."""
 
-    def __init__(
-        self,
-        rng: random.Random,
-        tls: Callable[[], ssl.SSLContext | None] = lambda: None,
-        name_of: Callable[[str, int], str] | None = None,
-    ) -> None:
-        """Create an empty cache. ``tls`` returns the context for new connections, or None for unencrypted ones.
-
-        ``name_of`` returns the TLS server name for a host and port.
-        """
-        self._rng = rng
-        self._tls = tls
-        self._name_of = name_of
+    def __init__(self, server: Server) -> None:
+        self._server = server
         self._by_target: dict[tuple[bytes, bytes], MigrateConnection] = {}
 
     def __len__(self) -> int:
@@ -104,19 +93,14 @@ class MigrateConnections:
             connection.last_used_ms = now_ms
             return connection
         if len(self._by_target) >= CACHED_MAX:
-            self.close(*self._rng.choice(list(self._by_target)))
-        sock = _connect(host, port, timeout_ms)
-        context = self._tls()
-        if context is not None:
-            sock = _encrypted(sock, context, timeout_ms, host, self._name_of)
+            self.close(*self._server.rng.choice(list(self._by_target)))
+        sock = _open(self._server, host, port, timeout_ms)
         connection = self._by_target[host, port] = MigrateConnection(sock, now_ms)
         return connection
 
-    def exchange(
-        self, server: Server, host: bytes, port: bytes, timeout_ms: int, listener: ExchangeListener
-    ) -> Exchange:
+    def exchange(self, host: bytes, port: bytes, timeout_ms: int, listener: ExchangeListener) -> Exchange:
         """Return a new exchange with a target, which is not open yet."""
-        return Exchange(server, self, (host, port), timeout_ms, listener)
+        return Exchange(self._server, (host, port), timeout_ms, listener)
 
     def take(self, host: bytes, port: bytes) -> MigrateConnection | None:
         """Return the cached connection to a target and forget it, so that no other MIGRATE uses it."""
@@ -136,10 +120,6 @@ class MigrateConnections:
         if connection is not None:
             connection.close()
 
-    def separate(self) -> MigrateConnections:
-        """Return an object without connections, for use in a thread."""
-        return MigrateConnections(self._rng, self._tls, self._name_of)
-
     def close_idle(self, now_ms: int) -> None:
         """Close connections that were not used for IDLE_MS_MAX. Call this about once a second."""
         for target, connection in list(self._by_target.items()):
@@ -155,15 +135,9 @@ class Exchange:
     """
 
     def __init__(
-        self,
-        server: Server,
-        connections: MigrateConnections,
-        target: tuple[bytes, bytes],
-        timeout_ms: int,
-        listener: ExchangeListener,
+        self, server: Server, target: tuple[bytes, bytes], timeout_ms: int, listener: ExchangeListener
     ) -> None:
         self._server = server
-        self._connections = connections
         self._target = target
         self._timeout_ms = timeout_ms
         self._listener = listener
@@ -182,19 +156,18 @@ class Exchange:
 
     def open(self) -> None:
         """Take the cached connection, or connect."""
-        connection = self._connections.take(*self._target)
+        connection = self._server.migrate_connections.take(*self._target)
         if connection is not None:
             self._begin(connection)
         else:
             self._connect()
 
     def _connect(self) -> None:
-        connections = self._connections.separate()
-        timeout_ms = self._timeout_ms
+        host, port = self._target
 
         def connect() -> MigrateConnection | None:
             try:
-                return connections.get(*self._target, timeout_ms, clock.monotonic_ms())
+                return MigrateConnection(_open(self._server, host, port, self._timeout_ms), clock.monotonic_ms())
             except OSError:
                 return None
 
@@ -320,7 +293,7 @@ class Exchange:
             connection.close()
         else:
             connection.selected_database = selected_database
-            self._connections.put_back(*self._target, connection)
+            self._server.migrate_connections.put_back(*self._target, connection)
 
 
 def _send_rest(sock: socket.socket, data: memoryview, timeout_ms: int) -> _Outcome:
@@ -350,18 +323,16 @@ def _exchange(connection: MigrateConnection, data: bytes, answers: int, timeout_
     return lines, None
 
 
-def _encrypted(
-    sock: socket.socket,
-    context: ssl.SSLContext,
-    timeout_ms: int,
-    host: bytes,
-    name_of: Callable[[str, int], str] | None,
-) -> socket.socket:
-    """Perform the TLS handshake; return the socket to use instead. Raises OSError."""
+def _open(server: Server, host: bytes, port: bytes, timeout_ms: int) -> socket.socket:
+    """Connect to a target, and perform the TLS handshake if ``tls-cluster`` is on. Raises OSError."""
+    sock = _connect(host, port, timeout_ms)
+    tls = server.tls
+    if tls is None or not server.settings.tls_cluster:
+        return sock
     try:
         sock.settimeout(timeout_ms / 1000)
-        name = "" if name_of is None else name_of(host.decode("latin-1"), sock.getpeername()[1])
-        return context.wrap_socket(sock, server_hostname=name.encode() or None)
+        name = server_name_of(server, host.decode("latin-1"), sock.getpeername()[1])
+        return tls.client.wrap_socket(sock, server_hostname=name.encode() or None)
     except ssl.SSLError as failure:
         raise OSError(errno.EPROTO, os.strerror(errno.EPROTO)) from failure
     finally:

@@ -19,7 +19,6 @@ from cluster.node.clients.listening import (
     raise_descriptor_limit,
     remove_unix_socket,
 )
-from cluster.node.clients.migrate_connections import MigrateConnections
 from cluster.node.config.apply_changes import SettingsListeners
 from cluster.node.config.command_line import LaunchOptions
 from cluster.node.config.live import Config
@@ -113,7 +112,6 @@ def _make_server(config: Config, engine: SentinelEngine) -> Server:
         commands.rename(old, new)
     server = Server(config, config.log, commands, sentinel_records)
     server.sentinel = adapter
-    server.migrate_connections = MigrateConnections(server.rng)  # The cron expects it.
     adapter.server = server
     config.rewriters.append(lambda conf: configuration.write(engine.state, conf))
     handle_signals(server)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import random
 import socket
 from collections.abc import Iterator
 
 import pytest
 
 from cluster.node.clients.migrate_connections import CACHED_MAX, IDLE_MS_MAX, MigrateConnection, MigrateConnections
+from tests.support.sessions import ServerHarness
 
 
 @pytest.fixture
@@ -23,8 +23,8 @@ def target(listener: socket.socket) -> tuple[bytes, bytes]:
 
 
 @pytest.fixture
-def connections() -> MigrateConnections:
-    return MigrateConnections(random.Random(1))
+def connections(bench: ServerHarness) -> MigrateConnections:
+    return bench.server.migrate_connections
 
 
 def test_a_connection_is_used_again(connections: MigrateConnections, listener: socket.socket) -> None:
