@@ -29,26 +29,11 @@ class AllocatorView:
         """Resident bytes that belong to no file."""
         self.process = process
         """All resident bytes, including the pages of executables and libraries."""
-
-    @property
-    def fragmentation_ratio(self) -> float:
-        """``mem_fragmentation_ratio``: resident bytes per allocated byte. Below 1, memory is swapped out."""
-        return self.resident / self.allocated
-
-    @property
-    def fragmentation_bytes(self) -> int:
-        """``mem_fragmentation_bytes``."""
-        return self.resident - self.allocated
-
-    @property
-    def overhead_ratio(self) -> float:
-        """``rss_overhead_ratio``: all resident bytes, divided by those that belong to no file."""
-        return self.process / self.resident
-
-    @property
-    def overhead_bytes(self) -> int:
-        """``rss_overhead_bytes``."""
-        return self.process - self.resident
+        self.fragmentation_ratio = resident / allocated
+        """Below 1, memory is swapped out."""
+        self.fragmentation_bytes = resident - allocated
+        self.overhead_ratio = process / resident
+        self.overhead_bytes = process - resident
 
 
 class DatabaseOverhead:
@@ -87,33 +72,10 @@ class MemoryOverview:
         tables = sum(database.main_bytes + database.expires_bytes for database in self.databases)
         self.overhead = min(self.startup + shared + self.clients + self.cluster_links + self.indexes + tables, used)
         """The memory that is not data, at most all used memory."""
-
-    @property
-    def keys(self) -> int:
-        """The number of keys in all databases."""
-        return sum(database.keys for database in self.databases)
-
-    @property
-    def dataset(self) -> int:
+        self.keys: int = sum(database.keys for database in self.databases)
+        self.dataset: int = used - self.overhead
         """The memory of keys and values."""
-        return self.used - self.overhead
-
-    @property
-    def net_usage(self) -> int:
+        self.net_usage: int = max(used - self.startup, 1)
         """The growth since the start, at least 1, because it is used as a divisor."""
-        return max(self.used - self.startup, 1)
-
-    @property
-    def dataset_percentage(self) -> float:
-        """The memory of keys and values as a percentage of the growth since the start."""
-        return 100 * self.dataset / self.net_usage
-
-    @property
-    def peak_percentage(self) -> float:
-        """The used memory as a percentage of its peak."""
-        return 100 * self.used / self.peak if self.peak else 100.0
-
-
-def overview(server: Server) -> MemoryOverview:
-    """Return the memory of a server by purpose."""
-    return MemoryOverview(server)
+        self.dataset_percentage = 100 * self.dataset / self.net_usage
+        self.peak_percentage = 100 * used / self.peak if self.peak else 100.0
