@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.base import errors
+from cluster.base import errors, system
 from cluster.base.compat.table import IN_NEWER, IN_REDIS_7, IN_REDIS_8, IN_VALKEY, CompatModes
 from cluster.base.errors import CommandError
 from cluster.base.resp.encode import OK, bulk, integer
@@ -82,7 +82,7 @@ def memory_stats(client: Session, argv: list[bytes]) -> bytes:
         b"cluster.slot_import": 0,
         b"cluster.slot_export": 0,
         b"aof.buffer": client.server.aof.buffer_bytes,
-        b"lua.caches": client.server.scripting.cached_bytes(),
+        b"lua.caches": client.server.scripting.cached_bytes,
         b"functions.caches": client.server.scripting.library_bytes(),
         b"script.VMs": client.server.scripting.eval_bytes() + client.server.scripting.functions.used_bytes(),
     }
@@ -171,5 +171,5 @@ def memory_malloc_stats(client: Session, argv: list[bytes]) -> bytes:
 def memory_purge(client: Session, argv: list[bytes]) -> bytes:
     """Collect reference cycles and return unused memory to the operating system. This may take long."""
     client.server.collector.collect_all()
-    client.server.memory.purge()
+    system.release_free_memory()
     return OK

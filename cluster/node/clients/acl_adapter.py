@@ -191,13 +191,15 @@ class AclAdapter:
             try:
                 self._load_configured(words)
             except DefinitionError as refusal:
-                log.warning(_text(refusal.message) + advice_on_users(". ", [words[1:]], settings))
+                log.warning(decode_text(refusal.message) + advice_on_users(". ", [words[1:]], settings))
                 raise ConfigError(_CRITICAL) from None
         if settings.aclfile:
             try:
                 self._acl.replace_all(self._read_file())
             except DefinitionError as refusal:
-                raise ConfigError(f"Aborting Redis startup because of ACL errors: {_text(refusal.message)}") from None
+                raise ConfigError(
+                    f"Aborting Redis startup because of ACL errors: {decode_text(refusal.message)}"
+                ) from None
         self._apply_requirepass(self._acl.default)
         if warning := ignored_password_warning(self._acl.default, settings):
             log.warning(warning)
@@ -224,7 +226,7 @@ class AclAdapter:
         user = configured_user(self._acl, words)
         if not user.enabled:
             self._server.log.notice(
-                f"The user '{_text(user.name)}' is disabled (there is no 'on' modifier in the user description). "
+                f"The user '{decode_text(user.name)}' is disabled (there is no 'on' modifier in the user description). "
                 "Make sure this is not a configuration error."
             )
         self._acl.add(user)
@@ -275,7 +277,7 @@ class AclAdapter:
             for user in self._acl.users():
                 check_saveable(user)
         except DefinitionError as refusal:
-            self._server.log.warning(f"ACL SAVE has failed. {_text(refusal.message)}")
+            self._server.log.warning(f"ACL SAVE has failed. {decode_text(refusal.message)}")
             raise CommandError(b"ERR " + refusal.message) from None
         path = self._server.settings.aclfile
         text = users_text(self._acl.users())
@@ -310,7 +312,3 @@ def _lost_channels(user: User, before: User) -> bool:
     return any(
         selector.all_channels or not patterns.issuperset(selector.channel_patterns) for selector in before.selectors
     )
-
-
-def _text(message: bytes) -> str:
-    return decode_text(message)

@@ -30,28 +30,21 @@ class BusyRequest:
         self._server = server
         self._run = run
         transaction = run.caller.executing
-        # Earlier scripts of a transaction have left effects if they wrote. Later ones call note_write().
-        self._has_writes = run.has_written or (
+        # Earlier scripts of a transaction have left effects if they wrote. Later ones set this themselves.
+        self.has_unreplicated_writes = run.has_written or (
             transaction is not None
             and (
                 bool(server.keyspace.effects)
                 or any(cmd.is_may_replicate and not cmd.runs_script for cmd, _argv in transaction.queue)
             )
         )
+        """True if a script of the request has written, or its transaction has a write command."""
         self._deferred: list[Callable[[], None]] = []
         self._is_fenced = False
 
-    def has_unreplicated_writes(self) -> bool:
-        """Return whether a script of the request has written, or its transaction has a write command."""
-        return self._has_writes
-
-    def note_write(self) -> None:
-        """Record that a script of the request has begun to write."""
-        self._has_writes = True
-
     def refuses_first_write(self) -> bool:
         """Return whether a replica may already rely on the present offset being this master's last."""
-        return not self.has_unreplicated_writes() and (self._is_fenced or self._server.pauses.holds_stream())
+        return not self.has_unreplicated_writes and (self._is_fenced or self._server.pauses.holds_stream())
 
     def note_refusal(self) -> None:
         """Refuse later writes too, even if the failover times out: a script that catches the error must not half run.
@@ -67,7 +60,7 @@ class BusyRequest:
     def note_demotion(self) -> None:
         """Disconnect the caller if the new master lacks its writes."""
         self._is_fenced = True
-        if self.has_unreplicated_writes():
+        if self.has_unreplicated_writes:
             self._server.log.warning("This master was replaced during a busy script, whose writes will be lost.")
             self._server.sessions.close(self._run.caller)
 

@@ -81,7 +81,8 @@ class Scripting:
         self._engine: LuaEngine | None = None
         self._session: Session | None = None
         self.debugging = ScriptDebugging(server, self)
-        self._cached_bytes = 0
+        self.cached_bytes = 0
+        """The memory that the sources of the cached scripts use."""
         self.cache: BlockDict[bytes, CachedScript] = BlockDict({})
         self._scripts: BlockDict[bytes, CachedScript] = BlockDict({})
         """The cached scripts by their source: this lookup is faster than computing the SHA1."""
@@ -123,7 +124,7 @@ class Scripting:
             for block in (*self.cache.blocks, *self._scripts.blocks):
                 block.clear()
         self.cache, self._scripts, self._evictable = BlockDict({}), BlockDict({}), LinkedDict()
-        self._cached_bytes = self._evictable_bytes = 0
+        self.cached_bytes = self._evictable_bytes = 0
         if in_steps:
             if not self._cycles_left:
                 self._server.timers.call_at(clock.monotonic_ms() + 1, self._collect_flushed)
@@ -157,7 +158,7 @@ class Scripting:
             raise CommandError(b"ERR Error compiling script (new function): " + failure.message) from None
         sha = sha1_hex(body)
         script = self.cache[sha] = self._scripts[body] = CachedScript(sha, body, flags, function)
-        self._cached_bytes += len(body) + _ENTRY_BYTES
+        self.cached_bytes += len(body) + _ENTRY_BYTES
         if for_eval:
             self._evictable.append(sha, sha)
             self._evictable_bytes += len(body) + _ENTRY_BYTES
@@ -184,7 +185,7 @@ class Scripting:
         del self.cache[script.sha]
         del self._scripts[script.body]
         size = len(script.body) + _ENTRY_BYTES
-        self._cached_bytes -= size
+        self.cached_bytes -= size
         self._evictable_bytes -= size
         self._server.statistics.evicted_scripts += 1
         return size
@@ -209,10 +210,6 @@ class Scripting:
     def eval_bytes(self) -> int:
         """Return how much memory the interpreter of EVAL uses; before it exists, how much it will use at least."""
         return LuaEngine.IDLE_BYTES if self._engine is None else self._engine.used_bytes()
-
-    def cached_bytes(self) -> int:
-        """Return how much memory the sources of the cached scripts use."""
-        return self._cached_bytes
 
     def library_bytes(self) -> int:
         """Return how much memory the sources of the function libraries use."""

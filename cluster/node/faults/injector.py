@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-import socket
 from typing import TYPE_CHECKING, Final
 
 from cluster.base import clock, errors
@@ -170,7 +169,7 @@ class Faults:
         if self._server.plain is not None:
             self._server.plain.close()
         for client in list(self._server.sessions.by_id.values()):
-            if client.replica is None and not client.is_master_link and not _is_local(client):
+            if client.replica is None and not client.is_master_link and not client.is_unix:
                 reactor.disconnect(client)
 
     def must_wait(self, client: Client, cmd: Command, argv: list[bytes], *, is_write: bool) -> bool:
@@ -178,7 +177,7 @@ class Faults:
 
         A delayed request goes through the checks again later.
         """
-        if _is_control(client) or (_is_local(client) and is_automatic_request(argv) and cmd.name != b"ping"):
+        if _is_control(client) or (client.is_unix and is_automatic_request(argv) and cmd.name != b"ping"):
             return False  # The control connection must be able to log in and to give its name.
         if self._listeners:
             self._server.sessions.close(client, after_reply=True)  # The Unix socket still accepts clients.
@@ -265,12 +264,8 @@ class Faults:
             server.pauses.retry_postponed()
 
 
-def _is_local(client: Client) -> bool:
-    return client.sock.family == socket.AF_UNIX
-
-
 def _is_control(client: Client) -> bool:
-    return client.name == _CONTROL_NAME and _is_local(client)
+    return client.name == _CONTROL_NAME and client.is_unix
 
 
 def _is_application(client: Client) -> bool:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.base import system
 from cluster.base.machine import MACHINE
 from cluster.store.keyspace.reclaim import RECLAIMER
 
@@ -53,7 +52,7 @@ class MemoryMeter:
         server = self._server
         used = SERVER_BYTES + server.keyspace.table_bytes() + self.clients_bytes() + self.links_bytes()
         used += server.replication.feed.buffer_bytes + server.aof.buffer_bytes + server.tracking.memory_bytes
-        used += server.scripting.cached_bytes() + server.scripting.library_bytes()
+        used += server.scripting.cached_bytes + server.scripting.library_bytes()
         used += server.acl.log.text_bytes + RECLAIMER.counted_bytes()
         used += server.slow_log.text_bytes + server.large_requests.text_bytes + server.large_replies.text_bytes
         used += self.indexes_bytes() + (0 if server.migrations is None else server.migrations.buffer_bytes)
@@ -88,10 +87,6 @@ class MemoryMeter:
                     if link is not None:
                         size += link.send_buffer_allocated_bytes
         return size
-
-    def purge(self) -> None:
-        """Return free memory of C's allocator to the system, if the C library can (MEMORY PURGE)."""
-        system.release_free_memory()
 
 
 def retained_bytes(client: Client) -> int:

@@ -115,7 +115,7 @@ class Admission:
         A connection that waits or is proxied is one client with two descriptors.
         """
         files = MACHINE.process.descriptor_limit()
-        used = others + 2 * len(self) + self._port.closing.lingering_count
+        used = others + 2 * len(self) + len(self._port.closing.lingering)
         has_files = files == resource.RLIM_INFINITY or used + RESERVED_DESCRIPTORS < files
         return has_files and others + len(self) < self._server.settings.maxclients
 

@@ -37,16 +37,11 @@ class Closing:
         self.relays: set[Relay] = set()
         self._leaving: dict[Client, int] = {}
         """The sessions that close after their replies, with the time at which they close anyway."""
-        self._lingering: dict[socket.socket, int] = {}
+        self.lingering: dict[socket.socket, int] = {}
         """The closed connections whose last replies the kernel still sends, with the time at which that ends."""
         self.may_have_sessions = False
         self._gone_ids: set[str] = set()
         self._timer: Timer | None = None
-
-    @property
-    def lingering_count(self) -> int:
-        """The number of closed connections that still have a descriptor."""
-        return len(self._lingering)
 
     def add_relay(self, client: socket.socket, link: socket.socket, node: Node) -> None:
         """Begin to copy bytes between a client and the master."""
@@ -111,7 +106,7 @@ class Closing:
         if MACHINE.network.has_unsent_bytes(sock):
             now_ms = clock.monotonic_ms()
             with contextlib.suppress(OSError):
-                self._lingering[MACHINE.network.dup(sock)] = now_ms + DRAIN_MS
+                self.lingering[MACHINE.network.dup(sock)] = now_ms + DRAIN_MS
             self._set_timer(now_ms)
 
     def _review_relays(self, now_ms: int) -> None:
@@ -139,9 +134,9 @@ class Closing:
             if client.closed or now_ms >= until_ms:
                 del self._leaving[client]
                 self._server.reactor.disconnect(client)
-        for sock, until_ms in list(self._lingering.items()):
+        for sock, until_ms in list(self.lingering.items()):
             if now_ms >= until_ms or not MACHINE.network.has_unsent_bytes(sock):
-                del self._lingering[sock]
+                del self.lingering[sock]
                 close_client(sock)
 
     def delays_shutdown(self) -> bool:
@@ -154,15 +149,15 @@ class Closing:
             if client.is_plain and client.last_command != b"shutdown":  # That client must hear of a failure.
                 self._dismiss(client)
         self._review_leaving(now_ms)
-        return bool(self.relays or self._leaving or self._lingering)
+        return bool(self.relays or self._leaving or self.lingering)
 
     def close(self) -> None:
         """Close the connections that are proxied, because the process ends."""
         for relay in list(self.relays):
             relay.close()
-        while self._lingering:
-            self._lingering.popitem()[0].close()
+        while self.lingering:
+            self.lingering.popitem()[0].close()
 
     def _set_timer(self, now_ms: int) -> None:
-        if (self.relays or self._leaving or self._lingering) and not (self._timer and self._timer.is_pending):
+        if (self.relays or self._leaving or self.lingering) and not (self._timer and self._timer.is_pending):
             self._timer = self._server.timers.call_at(now_ms + REVIEW_MS, self.review)

@@ -137,4 +137,4 @@ async def _serve(server: Server) -> int:
     server.reactor.close()
     remove_unix_socket(server.settings, server.log)
     server.log.warning("Sentinel is now ready to exit, bye bye...")
-    return server.exit_code
+    return 0

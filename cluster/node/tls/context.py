@@ -47,14 +47,9 @@ _VERIFY_MODES: Final = {"no": ssl.CERT_NONE, "optional": ssl.CERT_OPTIONAL, "yes
 """For each value of ``tls-auth-clients``: whether a client's certificate is demanded."""
 
 
-def needs_tls(settings: Settings) -> bool:
-    """Return whether the settings turn TLS on for clients, replication or the cluster bus."""
-    return bool(settings.tls_port or settings.tls_replication or settings.tls_cluster)
-
-
 def contexts_for(settings: Settings) -> TlsContexts | None:
     """Read the certificates if a setting turns TLS on. Raises ConfigError."""
-    return TlsContexts(settings) if needs_tls(settings) else None
+    return TlsContexts(settings) if settings.tls_port or settings.tls_replication or settings.tls_cluster else None
 
 
 async def encrypt_link(server: Server, sock: socket.socket, *, peer: tuple[str, int] | None) -> socket.socket:
