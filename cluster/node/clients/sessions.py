@@ -169,6 +169,13 @@ class Sessions:
         if blocked.deadline_ms is not None:
             blocked.timer = self._server.timers.call_at(blocked.deadline_ms, lambda: self._time_out(session, blocked))
 
+    def postpone(self, session: Session, argv: list[bytes]) -> BlockedState:
+        """Block a client with this request at the front of its queue, so that it passes all checks again later."""
+        session.queued.appendleft(argv)
+        blocked = BlockedState("postponed", None, lambda: None)
+        self.block(session, blocked)
+        return blocked
+
     def _mark(self, session: Session) -> None:
         if isinstance(session, Client):
             self.totals.mark(session)

@@ -78,9 +78,7 @@ class ImportWaits:
     def postpone(self, client: Client, argv: list[bytes]) -> None:
         """Block a client until the next import has ended. It then repeats its request."""
         server = self._server
-        client.queued.appendleft(argv)
-        blocked = self._waiting[client] = BlockedState("postponed", None, lambda: None)
-        server.sessions.block(client, blocked)
+        self._waiting[client] = server.sessions.postpone(client, argv)
         server.reactor.pause_polling(client)
         LATE_IMPORTS.call_after_import(self._resume)
 

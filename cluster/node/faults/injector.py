@@ -201,9 +201,7 @@ class Faults:
             if admitted > 1:
                 self._admitted[client.id] = admitted - 1
             return False
-        client.queued.appendleft(argv)
-        blocked = BlockedState("postponed", None, lambda: None)
-        self._server.sessions.block(client, blocked)
+        blocked = self._server.sessions.postpone(client, argv)
         self._server.timers.call_at(clock.monotonic_ms() + self.delay_ms, lambda: self._release(client, blocked))
         return True
 

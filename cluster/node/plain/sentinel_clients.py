@@ -25,7 +25,6 @@ from cluster.node.plain.sentinel_events import Event, ShardView, encode_message,
 from cluster.node.plain.sentinel_tap import Replay, asks_sentinel, suits_sentinel
 from cluster.store.sessions.channels import ChannelKind
 from cluster.store.sessions.registry import Command
-from cluster.store.sessions.session import BlockedState
 
 if TYPE_CHECKING:
     from cluster.node.clients.connection import Client
@@ -77,8 +76,7 @@ class SentinelClients:
             client.has_asked_sentinel = True
             if cmd.name in _ASK_FOR_MASTER and self._awaits_election():
                 self._has_postponed = True
-                client.queued.appendleft(argv)
-                self._server.sessions.block(client, BlockedState("postponed", None, lambda: None))
+                self._server.sessions.postpone(client, argv)
                 return False
         return True
 

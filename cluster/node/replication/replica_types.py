@@ -112,9 +112,7 @@ class ReplicaTypes:
     def _postpone(self, client: Session) -> bool:
         if client.request is None or not may_block(client):
             return False
-        client.queued.appendleft(client.request)
-        blocked = self._waiting[client] = BlockedState("postponed", None, lambda: None)
-        self._server.sessions.block(client, blocked)
+        self._waiting[client] = self._server.sessions.postpone(client, client.request)
         return True
 
     def start_module_query(self, replica: Session, announced: Announcement) -> None:
