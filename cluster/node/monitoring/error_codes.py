@@ -6,7 +6,7 @@ new codes of scripts together, and those of the server as before.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from cluster.store.keyspace.reclaim import RECLAIMER
 
@@ -14,11 +14,13 @@ if TYPE_CHECKING:
     from cluster.node.server import Server
 
 
-def _leave_out(server: Server, code: bytes, is_of_script: bool) -> bytes | None:
-    return None
-
-
-def _stop_counting(server: Server, code: bytes, is_of_script: bool) -> bytes | None:
+def code_above_limit(server: Server, code: bytes, is_of_script: bool) -> bytes | None:
+    """Return the code under which an error with a new code counts while the table is full; None for no code."""
+    rule = server.settings.compat_mode.errors_above_limit
+    if rule == "leave out":
+        return None
+    if rule == "count together":
+        return b"ERRORSTATS_OVERFLOW" if is_of_script else code
     statistics = server.statistics
     counts, statistics.errors_by_code = statistics.errors_by_code, {}
     statistics.counts_error_codes = False
@@ -29,15 +31,3 @@ def _stop_counting(server: Server, code: bytes, is_of_script: bool) -> bytes | N
     server.log.warning(f"Current errors code list: {b', '.join(sorted(counts)).decode('ascii', 'backslashreplace')}")
     RECLAIMER.free_later(counts, objects=len(counts))
     return b"ERRORSTATS_DISABLED"
-
-
-def _count_together(server: Server, code: bytes, is_of_script: bool) -> bytes | None:
-    return b"ERRORSTATS_OVERFLOW" if is_of_script else code
-
-
-_ABOVE_LIMIT: Final = {"leave out": _leave_out, "stop counting": _stop_counting, "count together": _count_together}
-
-
-def code_above_limit(server: Server, code: bytes, is_of_script: bool) -> bytes | None:
-    """Return the code under which an error with a new code counts while the table is full; None for no code."""
-    return _ABOVE_LIMIT[server.settings.compat_mode.errors_above_limit](server, code, is_of_script)

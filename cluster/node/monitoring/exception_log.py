@@ -10,17 +10,15 @@ import contextlib
 import sys
 import traceback
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, NoReturn, TypeAlias
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from cluster.base import clock
 from cluster.base.machine import MACHINE
+from cluster.node.monitoring.failed_requests import describe_failed_work
 
 if TYPE_CHECKING:
-    from cluster.node.monitoring.log import Log
+    from cluster.node.server import Server
     from cluster.store.sessions.session import Session
-    from cluster.store.sessions.statistics import Statistics
-
-    Describe: TypeAlias = Callable[[Session | None, list[bytes], list[bytes]], list[str]]
 
 REPEAT_MS: Final = 3_600_000
 _CAUSES_MAX: Final = 1000
@@ -34,12 +32,11 @@ class ExceptionLog:
     ``command`` names the command that raised it. ``is_secret`` omits the exception's text, which may quote a password.
     """
 
-    def __init__(self, log: Log, statistics: Statistics, describe: Describe = lambda *_: []) -> None:
-        self._log = log
-        self._describe = describe
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._log = server.log
         self.describe_position: Callable[[], str] | None = None
         """While commands of the append-only file run: returns the sentence that names their file and offset."""
-        self._statistics = statistics
         self._logged_ms: dict[object, int] = {}
 
     def report(self, command: bytes = b"", is_secret: bool = False) -> None:
@@ -49,7 +46,7 @@ class ExceptionLog:
         """
         if isinstance(sys.exception(), MemoryError) and not MACHINE.process.can_allocate():
             self.fail_stop(command, is_secret)
-        self._statistics.internal_errors += 1
+        self._server.statistics.internal_errors += 1
         kind, _exception, trace = sys.exc_info()
         cause = kind, command, tuple((frame.f_code, line) for frame, line in traceback.walk_tb(trace))
         now_ms = clock.monotonic_ms()
@@ -79,7 +76,7 @@ class ExceptionLog:
             with contextlib.suppress(Exception):
                 if self.describe_position is not None:
                     self._log.warning(self.describe_position())
-                for line in self._describe(session, argv or [], [] if key is None else [key]):
+                for line in describe_failed_work(self._server, session, argv or [], [] if key is None else [key]):
                     self._log.warning(line)
             self._log.warning(_OUT_OF_MEMORY if isinstance(sys.exception(), MemoryError) else _HALF_WRITTEN)
         finally:
