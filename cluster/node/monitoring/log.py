@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable
 from typing import Final, NoReturn
 
-from cluster import REDIS_VERSION, __version__
+from cluster import __version__
 from cluster.base import clock
 from cluster.base.files.atomic_files import write_all
 from cluster.base.machine import MACHINE
@@ -50,7 +50,7 @@ class Log:
     def __init__(
         self, settings: Settings, role: Callable[[], str] = _starting, now_us: Callable[[], int] = clock.system_unix_us
     ) -> None:
-        self._settings = settings
+        self.settings = settings
         self._now_us = now_us
         self._second = -1
         self._second_text = ""
@@ -92,8 +92,8 @@ class Log:
     def of_child(self, pid: int, level: str, text: str) -> None:
         """Log a line for a child process, with the child's pid and role C."""
         number = _LEVELS[level]
-        if _LEVELS[self._settings.loglevel] <= number:
-            text = reworded_line(text, self._settings)
+        if _LEVELS[self.settings.loglevel] <= number:
+            text = reworded_line(text, self.settings)
             self._write(self._formatted(pid, "C", number, text))
             self._to_syslog(number, text)
 
@@ -104,26 +104,11 @@ class Log:
 
     def level_enabled(self, level: str) -> bool:
         """Return whether lines of this level are written, so that a caller can avoid composing an expensive one."""
-        return _LEVELS[self._settings.loglevel] <= _LEVELS[level]
-
-    @property
-    def exits_on_panic(self) -> bool:
-        """The setting of use-exit-on-panic."""
-        return self._settings.use_exit_on_panic
-
-    @property
-    def redis_version(self) -> str:
-        """The version that INFO reports."""
-        return self._settings.compat_mode.redis_version
-
-    @property
-    def name_and_version(self) -> str:
-        """The server of the compatibility mode and its version, as the second line of a start names them."""
-        return f"{self._settings.compat_mode.server_name.title()} version={self._settings.compat_mode.version}"
+        return _LEVELS[self.settings.loglevel] <= _LEVELS[level]
 
     def raw(self, text: str) -> None:
         """Log several lines without a prefix, at level notice, such as the logo."""
-        if _LEVELS[self._settings.loglevel] > NOTICE:
+        if _LEVELS[self.settings.loglevel] > NOTICE:
             return
         self._write(encode_text(text))
         self._to_syslog(NOTICE, text)
@@ -131,18 +116,18 @@ class Log:
     def _line(self, level: int, text: str) -> None:
         if self.on_line is not None:
             self.on_line(level, text)
-        if _LEVELS[self._settings.loglevel] > level:
+        if _LEVELS[self.settings.loglevel] > level:
             return
         pid = MACHINE.process.pid()
         role = "C" if self.main_pid is not None and pid != self.main_pid else self.role()
-        text = reworded_line(text, self._settings)
+        text = reworded_line(text, self.settings)
         self._write(self._formatted(pid, role, level, text))
         self._to_syslog(level, text)
 
     def _formatted(self, pid: int, role: str, level: int, text: str) -> bytes:
         """Return a line in the layout of log-format."""
         message = decode_text(encode_text(text)[:_MESSAGE_BYTES_MAX])
-        layout, now = self._settings.log_format, self._time()
+        layout, now = self.settings.log_format, self._time()
         if layout == "legacy":
             return encode_text(f"{pid}:{role} {now} {_LEVEL_MARKS[level]} {message}\n")
         fields = {"pid": pid, "role": _ROLE_NAMES[role], "timestamp": now, "level": _LEVEL_NAMES[level]}
@@ -153,9 +138,9 @@ class Log:
 
     def _time(self) -> str:
         second, micros = divmod(self._now_us(), 1_000_000)
-        if self._settings.log_timestamp_format == "milliseconds":
+        if self.settings.log_timestamp_format == "milliseconds":
             return str(second * 1000 + micros // 1000)
-        if self._settings.log_timestamp_format == "iso8601":
+        if self.settings.log_timestamp_format == "iso8601":
             text = time.strftime(f"%Y-%m-%dT%H:%M:%S.{micros // 1000:03d}%z", MACHINE.process.local_time(second))
             return f"{text[:-2]}:{text[-2:]}"
         if second != self._second:
@@ -165,11 +150,11 @@ class Log:
 
     def _write(self, data: bytes) -> None:
         try:
-            if not self._settings.logfile:
+            if not self.settings.logfile:
                 write_all(_STANDARD_OUTPUT, data)
                 return
             flags = os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC
-            descriptor = MACHINE.files.open(encode_text(self._settings.logfile), flags, 0o666)
+            descriptor = MACHINE.files.open(encode_text(self.settings.logfile), flags, 0o666)
             try:
                 write_all(descriptor, data)
             finally:
@@ -178,10 +163,10 @@ class Log:
             pass
 
     def _to_syslog(self, level: int, text: str) -> None:
-        if not self._settings.syslog_enabled:
+        if not self.settings.syslog_enabled:
             return
         if self._syslog is None:
-            self._syslog = _open_syslog(self._settings.syslog_ident, self._settings.syslog_facility)
+            self._syslog = _open_syslog(self.settings.syslog_ident, self.settings.syslog_facility)
         self._syslog(level, text)
 
 
@@ -194,7 +179,7 @@ def panic(log: Log, text: str) -> NoReturn:
     log.warning("!!! Software Failure. Press left mouse button to continue")
     log.warning(f"Guru Meditation: {text}")
     log.warning("------------------------------------------------")
-    if log.exits_on_panic:
+    if log.settings.use_exit_on_panic:
         MACHINE.process.exit(1)
     MACHINE.process.abort()
 
@@ -215,10 +200,11 @@ def _open_syslog(ident: str, facility: str) -> Callable[[int, str], None]:
 
 def log_start(log: Log, *, program: str, has_arguments: bool) -> None:
     """Log the first lines of every start. Tools look for Redis's, which follow our own."""
-    log.warning(f"Hashslot {__version__} is starting, compatible with {log.name_and_version.replace(' version=', ' ')}")
+    name, version = log.settings.compat_mode.server_name.title(), log.settings.compat_mode.version
+    log.warning(f"Hashslot {__version__} is starting, compatible with {name} {version}")
     log.warning("oO0OoO0OoO0Oo Redis is starting oO0OoO0OoO0Oo")
     pid = MACHINE.process.pid()
-    log.warning(f"{log.name_and_version}, bits=64, commit=00000000, modified=0, pid={pid}, just started")
+    log.warning(f"{name} version={version}, bits=64, commit=00000000, modified=0, pid={pid}, just started")
     if has_arguments:
         log.warning("Configuration loaded")
     else:
@@ -228,18 +214,20 @@ def log_start(log: Log, *, program: str, has_arguments: bool) -> None:
         )
 
 
-def log_mode(log: Log, settings: Settings, *, version: str, sentinel_mode: bool = False) -> None:
+def log_mode(log: Log, *, sentinel_mode: bool) -> None:
     """Log mode, port and process id: in the logo on a terminal or with ``always-show-logo``, else in one line."""
+    settings = log.settings
     mode = "cluster" if settings.cluster_enabled else "sentinel" if sentinel_mode else "standalone"
     port = settings.port or settings.tls_port
     on_terminal = not settings.syslog_enabled and not settings.logfile and MACHINE.files.isatty(_STANDARD_OUTPUT)
     if on_terminal or settings.always_show_logo:
-        log.raw(logo(mode=mode, port=port, pid=MACHINE.process.pid(), version=version, redis_version=log.redis_version))
+        pid, redis_version = MACHINE.process.pid(), settings.compat_mode.redis_version
+        log.raw(_LOGO.format(mode=mode, port=port, pid=pid, version=__version__, redis_version=redis_version))
     else:
         log.notice(f"Running mode={mode}, port={port}.")
 
 
-# The braces are hash tags.
+# The braces are hash tags. Scripts wait for the lines with the mode, the port, and above all the PID.
 _LOGO = """\
 
      #====#====#====#====#
@@ -253,8 +241,3 @@ _LOGO = """\
      #====#====#====#====#
 
 """
-
-
-def logo(*, mode: str, port: int, pid: int, version: str, redis_version: str = REDIS_VERSION) -> str:
-    """Return the logo, with the three lines that scripts wait for (`` PID: <pid>`` above all)."""
-    return _LOGO.format(mode=mode, port=port, pid=pid, version=version, redis_version=redis_version)

@@ -9,7 +9,6 @@ from collections.abc import Callable
 
 import trio
 
-from cluster import __version__
 from cluster.base import clock
 from cluster.base.errors import ConfigError
 from cluster.base.machine import MACHINE
@@ -73,7 +72,7 @@ def run_sentinel(options: LaunchOptions, config: Config, on_server: Callable[[Se
             write_pid_file(settings, log)
         if MACHINE.process.owns_interpreter:
             imports.keep_sources()
-        log_mode(log, settings, version=__version__, sentinel_mode=True)
+        log_mode(log, sentinel_mode=True)
         if MACHINE.process.owns_interpreter:
             warn_of_backlog(settings, log)
             SettingsListeners(server).show_title()

@@ -13,7 +13,7 @@ import pytest
 
 from cluster import __version__
 from cluster.base.settings import Settings
-from cluster.node.monitoring.log import Log, log_mode, log_start, logo
+from cluster.node.monitoring.log import Log, log_mode, log_start
 from tests.support.servers import OurNode
 
 # 2026-11-20 15:26:39.091 UTC
@@ -181,18 +181,20 @@ def test_the_mode_in_one_line_or_as_a_picture(
 ) -> None:
     settings = Settings(logfile=str(tmp_path / "log"), port=7000, **changes)  # type: ignore[arg-type]
     log = Log(settings)
-    log_mode(log, settings, version="1", sentinel_mode=sentinel)
+    log_mode(log, sentinel_mode=sentinel)
     assert (tmp_path / "log").read_text().endswith(f" * Running mode={mode}, port=7000.\n")
 
     settings.always_show_logo = True
-    log_mode(log, settings, version="1", sentinel_mode=sentinel)
+    log_mode(log, sentinel_mode=sentinel)
     assert f"Running in {mode} mode\n" in (tmp_path / "log").read_text()
 
 
-def test_the_picture_has_the_lines_that_scripts_wait_for() -> None:
-    picture = logo(mode="cluster", port=7000, pid=123, version="1.2.3")
+def test_the_picture_has_the_lines_that_scripts_wait_for(tmp_path: Path) -> None:
+    settings = Settings(logfile=str(tmp_path / "log"), port=7000, cluster_enabled=True, always_show_logo=True)
+    log_mode(Log(settings), sentinel_mode=False)
+    picture = (tmp_path / "log").read_text()
 
-    for text in (" Running in cluster mode\n", " Port: 7000\n", " PID: 123\n", "7.0.15", "Hashslot 1.2.3"):
+    for text in (" Running in cluster mode\n", " Port: 7000\n", f" PID: {os.getpid()}\n", "7.0.15", __version__):
         assert text in picture
     assert picture.endswith("\n\n")
 
