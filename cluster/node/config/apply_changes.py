@@ -115,9 +115,6 @@ class SettingsListeners:
             on_change(name, self._tls)
         on_change("tls-port", self._port)
         on_change("tls-auth-clients", self._tls_auth_clients)
-        on_change("slowlog-max-len", self._slow_log_length)
-        on_change("commandlog-large-request-max-len", self._slow_log_length)
-        on_change("commandlog-large-reply-max-len", self._slow_log_length)
         on_change("latency-tracking", server.conditions.refresh)
         on_change("proto-max-bulk-len", self._bulk_length)
         for name in ("dir", *DURABLE_SETTINGS):
@@ -238,12 +235,6 @@ class SettingsListeners:
             )
 
     # Copies -------------------------------------------------------------------------------------------------
-
-    def _slow_log_length(self) -> None:
-        # The log shrinks with its next entry, as in Redis.
-        self._server.slow_log.max_entries = self._server.settings.slowlog_max_len
-        self._server.large_requests.max_entries = self._server.settings.commandlog_large_request_max_len
-        self._server.large_replies.max_entries = self._server.settings.commandlog_large_reply_max_len
 
     def _client_limit(self) -> None:
         server = self._server

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import attrs
@@ -39,16 +40,18 @@ class SlowEntry:
 class SlowLog:
     """The last requests of one kind, newest first."""
 
-    def __init__(self, max_entries: int) -> None:
+    def __init__(self, max_entries: Callable[[], int]) -> None:
+        """After a lower limit, the log shrinks with its next entry, as in Redis."""
         self.entries: deque[SlowEntry] = deque()
-        self.max_entries = max_entries
+        self._max_entries = max_entries
         self.text_bytes = 0
         """The sum for all entries, which counts as used memory."""
         self._next_id = 0
 
     def add(self, client: Session, argv: list[bytes], amount: int) -> None:
         """Add a request of ``client``."""
-        if not self.max_entries and not client.server.settings.compat_mode.slowlog_uses_ids_while_off:
+        max_entries = self._max_entries()
+        if not max_entries and not client.server.settings.compat_mode.slowlog_uses_ids_while_off:
             return
         run = client.server.scripting.current if client.is_script else None
         if run is not None and client.server.settings.compat_mode.slowlog_names_script_caller:
@@ -58,11 +61,7 @@ class SlowLog:
         self._next_id += 1
         self.entries.appendleft(entry)
         self.text_bytes += entry.text_bytes
-        self.trim()
-
-    def trim(self) -> None:
-        """Remove the oldest entries beyond the limit."""
-        while len(self.entries) > self.max_entries:
+        while len(self.entries) > max_entries:
             self.text_bytes -= self.entries.pop().text_bytes
 
     def clear(self) -> None:
