@@ -24,7 +24,7 @@ from cluster.node.clients.listening import (
     raise_descriptor_limit,
 )
 from cluster.node.config.checks import check_durable_writes, check_token_source
-from cluster.node.config.directives import DURABLE_SETTINGS
+from cluster.node.config.directives import DURABLE_SETTINGS, TABLE
 from cluster.node.config.directory_change import DirectoryChange
 from cluster.node.persistence import data_locks
 from cluster.node.process.proc_title import set_title
@@ -32,6 +32,7 @@ from cluster.node.tls.context import contexts_for
 
 if TYPE_CHECKING:
     from cluster.base.settings import Settings
+    from cluster.node.config.live import Listener
     from cluster.node.server import Server
 
 _PROGRAM = "redis-cluster-node"
@@ -65,30 +66,9 @@ _PERSISTENCE_LEVEL_DIRECTIVES = ("appendonly", "appendfsync", "save", "shutdown-
 
 Replicas must know it, because only one that is at least as safe may take over in a fast failover.
 """
-_EVICTION_DIRECTIVES = ("maxmemory-policy", "lfu-log-factor", "lfu-decay-time")
-_TITLE_DIRECTIVES = ("proc-title-template", "port", "tls-port", "bind")
-
-
-_TLS_DIRECTIVES = (
-    "tls-port",
-    "tls-replication",
-    "tls-cluster",
-    "tls-cert-file",
-    "tls-key-file",
-    "tls-key-file-pass",
-    "tls-client-cert-file",
-    "tls-client-key-file",
-    "tls-client-key-file-pass",
-    "tls-dh-params-file",
-    "tls-ca-cert-file",
-    "tls-ca-cert-dir",
-    "tls-protocols",
-    "tls-ciphers",
-    "tls-ciphersuites",
-    "tls-prefer-server-ciphers",
-    "tls-session-caching",
-    "tls-session-cache-timeout",
-)
+_KEEP_CONTEXTS = ("tls-auth-clients", "tls-auth-clients-user", "tls-auto-reload-interval", "tls-session-cache-size")
+_TLS_DIRECTIVES = [row.name for row in TABLE if row.name.startswith("tls-") and row.name not in _KEEP_CONTEXTS]
+"""The directives after whose change the TLS contexts are built anew."""
 
 
 def _listening_on(settings: Settings) -> dict[bool, tuple[int, list[str]]]:
@@ -105,49 +85,43 @@ class SettingsListeners:
 
     def register(self) -> None:
         server = self._server
-        on_change = server.config.on_change
-        on_change("maxclients", self._maxclients)
-        on_change("tcp-keepalive", server.reactor.acceptor.set_options)
-        on_change("port", self._port)
-        on_change("bind", self._bind)
-        on_change("cluster-bus-port-protected-mode", self._bus_protection)
-        for name in _TLS_DIRECTIVES:
-            on_change(name, self._tls)
-        on_change("tls-port", self._port)
-        on_change("tls-auth-clients", self._tls_auth_clients)
-        on_change("latency-tracking", server.conditions.refresh)
-        on_change("proto-max-bulk-len", self._bulk_length)
-        for name in ("dir", *DURABLE_SETTINGS):
-            on_change(name, lambda: server.shard.check_persistence())  # noqa: PLW0108 - server.shard changes.
         directory = DirectoryChange(server)
-        on_change("dir", directory.check)
-        for name in data_locks.DIRECTIVES:
-            on_change(name, server.data_locks.update)
-        on_change("dir", directory.apply)
-        on_change("appendonly", server.aof_adapter.appendonly_changed)
-        on_change("aof-disable-auto-gc", server.aof.rewrites.remove_history)
-        on_change("notify-keyspace-events", server.keyspace_events.settings_changed)
-        on_change("durable-writes", lambda: check_durable_writes(server.settings))
-        for name in ("cluster-token", "cluster-token-file"):
-            on_change(name, self._token)
-        on_change("cluster-members", self._members)
-        on_change("requirepass", server.acl_adapter.password_changed)
-        on_change("repl-backlog-size", server.replication.feed.resize_backlog)
-        for name in ("min-replicas-to-write", "min-replicas-max-lag"):
-            on_change(name, self._good_replicas)
-        on_change("maxmemory", server.memory_limit.limit_changed)
-        for name in ("oom-score-adj", "oom-score-adj-values"):
-            on_change(name, server.oom_score.settings_changed)
-        on_change("watchdog-period", server.watchdog.settings_changed)
-        for name in ("maxmemory-clients", "maxmemory"):
-            on_change(name, self._client_limit)
-        for name in _EVICTION_DIRECTIVES:
-            on_change(name, server.memory_limit.settings_changed)
-        for name in (*_CLUSTER_DIRECTIVES, *_PERSISTENCE_LEVEL_DIRECTIVES):
-            on_change(name, self._cluster)
-        on_change("maxmemory", self._cluster)
-        for name in _TITLE_DIRECTIVES:
-            on_change(name, self.show_title)
+        # The listeners of one directive are called in this order.
+        table: list[tuple[Iterable[str], Listener]] = [
+            (["maxclients"], self._maxclients),
+            (["tcp-keepalive"], server.reactor.acceptor.set_options),
+            (["bind"], self._bind),
+            (["cluster-bus-port-protected-mode"], self._bus_protection),
+            (_TLS_DIRECTIVES, self._tls),
+            (["port", "tls-port"], self._port),
+            (["tls-auth-clients"], self._tls_auth_clients),
+            (["latency-tracking"], server.conditions.refresh),
+            (["proto-max-bulk-len"], self._bulk_length),
+            (["dir", *DURABLE_SETTINGS], lambda: server.shard.check_persistence()),  # noqa: PLW0108 - server.shard changes.
+            (["dir"], directory.check),
+            (data_locks.DIRECTIVES, server.data_locks.update),
+            (["dir"], directory.apply),
+            (["appendonly"], server.aof_adapter.appendonly_changed),
+            (["aof-disable-auto-gc"], server.aof.rewrites.remove_history),
+            (["notify-keyspace-events"], server.keyspace_events.settings_changed),
+            (["durable-writes"], lambda: check_durable_writes(server.settings)),
+            (["cluster-token", "cluster-token-file"], self._token),
+            (["cluster-members"], self._members),
+            (["requirepass"], server.acl_adapter.password_changed),
+            (["repl-backlog-size"], server.replication.feed.resize_backlog),
+            (["min-replicas-to-write", "min-replicas-max-lag"], self._good_replicas),
+            (["maxmemory"], server.memory_limit.limit_changed),
+            (["oom-score-adj", "oom-score-adj-values"], server.oom_score.settings_changed),
+            (["watchdog-period"], server.watchdog.settings_changed),
+            (["maxmemory-clients", "maxmemory"], self._client_limit),
+            (["maxmemory-policy", "lfu-log-factor", "lfu-decay-time"], server.memory_limit.settings_changed),
+            ((*_CLUSTER_DIRECTIVES, *_PERSISTENCE_LEVEL_DIRECTIVES), self._cluster),
+            (["maxmemory"], self._cluster),
+            (["proc-title-template", "port", "tls-port", "bind"], self.show_title),
+        ]
+        for names, listener in table:
+            for name in names:
+                server.config.on_change(name, listener)
 
     def show_title(self) -> None:
         """Set the process title that ps shows."""
