@@ -27,6 +27,7 @@ from cluster.base.settings import (
 )
 from cluster.node.config.value_types import (
     RewriteLine,
+    Text,
     ValueType,
     lenient_integer,
     memory_bytes,
@@ -281,16 +282,10 @@ class Percentiles(ValueType):
         return [(b"%b %b" % (name, self.show(value) or b'""'), True)]
 
 
-class Directory(ValueType):
+class Directory(Text):
     """``dir <path>``. Config enters the directory, and refuses the value if that fails."""
 
     label = "path"
-
-    def parse(self, arguments: Sequence[bytes], settings: Settings, current: Any) -> str:
-        return decode_text(c_string(arguments[0]))
-
-    def show(self, value: str) -> bytes:
-        return encode_text(value)
 
     def rewrite(self, name: bytes, value: str, default: str) -> list[RewriteLine]:
         # Absolute and always written: the next start may happen in another directory.

@@ -79,36 +79,25 @@ class Directive:
 
     name: str
     kind: ValueType
-    flags: int
-    effect: Effect
-    alias: str
+    flags: int = Flag.NONE
+    effect: Effect = Effect.WORKS
+    alias: str = ""
     """The old name, or "". CONFIG GET lists both names."""
-    attribute: str
-    """The name of the field in Settings."""
-    known: CompatModes
+    known: CompatModes = IN_ALL
     """The compatibility modes that have the directive."""
+    attribute: str = attrs.field(default=attrs.Factory(lambda row: row.name.replace("-", "_"), takes_self=True))
+    """The name of the field in Settings."""
 
 
 NONE, IMMUTABLE, SENSITIVE, HIDDEN = Flag.NONE, Flag.IMMUTABLE, Flag.SENSITIVE, Flag.HIDDEN
 PROTECTED, DENY_LOADING, VOLATILE = Flag.PROTECTED, Flag.DENY_LOADING, Flag.VOLATILE
-WORKS, REMEMBERED, REFUSED = Effect.WORKS, Effect.REMEMBERED, Effect.REFUSED
+REMEMBERED, REFUSED = Effect.REMEMBERED, Effect.REFUSED
 
 
 # --- Shapes of rows ---------------------------------------------------------------------------------------------------
 
 
-def _row(
-    name: str,
-    kind: ValueType,
-    flags: int = NONE,
-    effect: Effect = WORKS,
-    alias: str = "",
-    *,
-    known: CompatModes = IN_ALL,
-) -> Directive:
-    return Directive(name, kind, flags, effect, alias, name.replace("-", "_"), known)
-
-
+_row = Directive
 _SWITCH = Switch()
 _TEXT = Text()
 _OPTIONAL_TEXT = Text(unset_when_empty=True)
@@ -228,7 +217,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("rdbchecksum", _SWITCH, IMMUTABLE),
     _row("rdb-version-check", Choice(("strict", "relaxed")), NONE, REMEMBERED, known=IN_VALKEY),
     _row("sanitize-dump-payload", Choice(("no", "yes", "clients")), known=IN_REDIS),
-    _row("dbfilename", Text(check=checks.file_name), PROTECTED),
+    _row("dbfilename", checks.bare_name("dbfilename", "filename", reserved=(".", "..")), PROTECTED),
     _row("rdb-del-sync-files", _SWITCH),
     _row("rdb-save-incremental-fsync", _SWITCH),
     _row("rdb-key-save-delay", _ANY_INT, HIDDEN),
@@ -315,8 +304,8 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("jemalloc-bg-thread", _SWITCH, NONE, REMEMBERED),
     # Append-only file
     _row("appendonly", _SWITCH, DENY_LOADING),
-    _row("appendfilename", Text(check=checks.append_file_name), IMMUTABLE),
-    _row("appenddirname", Text(check=checks.append_directory_name), IMMUTABLE),
+    _row("appendfilename", checks.bare_name("appendfilename", "filename"), IMMUTABLE),
+    _row("appenddirname", checks.bare_name("appenddirname", "dirname"), IMMUTABLE),
     _row("appendfsync", Choice(("everysec", "always", "no"))),
     _row("no-appendfsync-on-rewrite", _SWITCH),
     _row("auto-aof-rewrite-percentage", _COUNT),
