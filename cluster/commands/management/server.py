@@ -134,17 +134,9 @@ def shutdown(client: Session, argv: list[bytes]) -> bytes | None:
         raise CommandError(b"ERR SHUTDOWN FAILOVER is only supported in cluster mode.")
     if client.in_exec and b"now" not in words:
         raise CommandError(b"ERR SHUTDOWN without NOW or ABORT isn't allowed for DENY BLOCKING client")
-    save = True if b"save" in words else False if b"nosave" in words else None
-    if save is not False and client.server.scripting.is_busy:
+    if b"nosave" not in words and client.server.scripting.is_busy:
         raise CommandError(client.server.scripting.busy_text())
-    if not stopping.begin_for(
-        client,
-        save=save,
-        now=b"now" in words,
-        force=b"force" in words,
-        failover=b"failover" in words,
-        safe=b"safe" in words,
-    ):
+    if not stopping.begin_for(client, [word.decode() for word in words]):
         client.server.sessions.block(
             client, BlockedState("shutdown", None, lambda: None, lambda: stopping.forget(client))
         )

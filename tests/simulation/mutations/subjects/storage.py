@@ -72,8 +72,8 @@ MUTATIONS = [
     Mutation(
         "shutdown-saves-half-a-load",
         _SHUTDOWN,
-        "False if server.loader.is_loading else self._options.save",
-        "self._options.save",
+        "False if server.loader.is_loading else self.options.save",
+        "self.options.save",
         "a shutdown that has waited saves a part of the data that is being loaded",
         "storage-timings",
     ),
