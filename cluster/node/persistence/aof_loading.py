@@ -64,13 +64,13 @@ def load_slices(server: Server) -> Generator[int, None, LoadResult]:
     if not sum(sizes):
         return LoadResult.EMPTY
     loader = AofLoader(server, server.loader.begin_loading(sum(sizes)))
-    yield from loader.slices(files)
+    result = yield from loader.slices(files)
     server.keyspace.effects.clear()
-    if loader.result is not LoadResult.FAILED:
+    if result is not LoadResult.FAILED:
         # After a failure the process ends. Until then, LOADING hides the incomplete data set from clients.
         server.loader.end_loading()
         server.aof.loaded(sum(sizes), sizes[0] if files[0].kind is FileKind.BASE else 0)
-    return loader.result
+    return result
 
 
 class AofLoader:
@@ -82,12 +82,11 @@ class AofLoader:
         self._directory = server.aof.directory
         self._logged = LoggedCommands(server)
         self.commands = 0
-        self.result = LoadResult.OK
 
     # All files --------------------------------------------------------------------------------------------------
 
-    def slices(self, files: list[AofFile]) -> Iterator[int]:
-        """Load the files; yield after each slice how many commands and keys it had. Sets :attr:`result`."""
+    def slices(self, files: list[AofFile]) -> Generator[int, None, LoadResult]:
+        """Load the files; yield after each slice how many commands and keys it had."""
         server = self._server
         began = clock.monotonic_s()
         loaded_before = 0
@@ -96,20 +95,16 @@ class AofLoader:
             started = clock.monotonic_s()
             if file.kind is not FileKind.BASE:  # A base is named in the manifest only after a successful fsync.
                 yield from self._directory.write_again(file.name)
-            yield from self._file(file.name, is_last=is_last)
-            result = self.result
-            if result is LoadResult.OK or (result is LoadResult.TRUNCATED and is_last):
+            result = yield from self._file(file.name, is_last=is_last)
+            if result is LoadResult.TRUNCATED and not is_last:
+                server.log.warning("Fatal error: the truncated file is not the last file")
+                return LoadResult.FAILED
+            if result is LoadResult.FAILED:
+                return result
+            if result is not LoadResult.EMPTY:
                 kind = "base" if file.kind is FileKind.BASE else "incr"
                 elapsed = clock.monotonic_s() - started
                 server.log.notice(f"DB loaded from {kind} file {file.name}: {elapsed:.3f} seconds")
-            if result is LoadResult.EMPTY:
-                result = self.result = LoadResult.OK  # Another file has content: load_slices has checked that.
-            if result is LoadResult.TRUNCATED and not is_last:
-                server.log.warning("Fatal error: the truncated file is not the last file")
-                result = self.result = LoadResult.FAILED
-            if result in (LoadResult.FAILED, LoadResult.NOT_EXIST):
-                self.result = LoadResult.FAILED
-                return
             loaded_before += self._directory.size(file.name)
             self._progress.loaded_bytes = loaded_before
         server.shard.aof_loaded(ends_with_saved_position=self._logged.ends_with_saved_position)
@@ -119,47 +114,42 @@ class AofLoader:
             f"AOF loading speed: {self.commands} commands and keys, {megabytes:.2f} MB in {elapsed:.3f} seconds, "
             f"{self.commands / elapsed:.0f} per second, {megabytes / elapsed:.2f} MB per second"
         )
+        # If the last file is empty, another one has content: load_slices has checked that.
+        return LoadResult.OK if result is LoadResult.EMPTY else result
 
     # One file ---------------------------------------------------------------------------------------------------
 
-    def _file(self, name: str, *, is_last: bool) -> Iterator[int]:
+    def _file(self, name: str, *, is_last: bool) -> Generator[int, None, LoadResult]:
         log = self._server.log
         path = self._directory.path(name)
         self._logged.begin_file(name)
-        self.result = LoadResult.OK
         try:
             with MACHINE.files.open_file(path, "rb", buffering=0) as file:
                 size = MACHINE.files.fstat(file.fileno()).st_size
                 if not size:
-                    self.result = LoadResult.EMPTY
-                    return
+                    return LoadResult.EMPTY
                 yield from self._content(file, size, _end_of_data(file, size) if is_last else size, name)
-            if self._logged.is_inside_transaction():
-                self._end_early(name, path)
+            return self._end_early(name, path) if self._logged.is_inside_transaction() else LoadResult.OK
         except FileNotFoundError as failure:
             log.warning(f"The append log file {name} doesn't exist: {failure.strerror}")
-            self.result = LoadResult.NOT_EXIST
         except EndOfFile:
-            self._end_early(name, path)
+            return self._end_early(name, path)
         except BadFormat as problem:
             log.warning(f"The append only file {name} is damaged: {problem}")
             log.warning(
                 f"Bad file format reading the append only file {name}: make a backup of your AOF file, then use "
                 "./redis-check-aof --fix <filename.manifest>"
             )
-            self.result = LoadResult.FAILED
         except RdbError as problem:
             log.warning(str(problem))
             what = "RDB preamble of the AOF" if name == self._server.settings.appendfilename else "RDB base"
             log.warning(f"Error reading the {what} file {name}, AOF loading aborted")
-            self.result = LoadResult.FAILED
         except Refused as problem:
             log.warning(self._logged.describe_position())
             log.warning(str(problem))
-            self.result = LoadResult.FAILED
         except OSError as failure:
             log.warning(f"Unrecoverable error reading the append only file {name}: {failure.strerror}")
-            self.result = LoadResult.FAILED
+        return LoadResult.FAILED
 
     def _content(self, file: BinaryIO, size: int, end: int, name: str) -> Iterator[int]:
         head = file.read(len(VALKEY_MAGIC))
@@ -224,7 +214,7 @@ class AofLoader:
         server.loader.last_load = parser.counts
         return parser
 
-    def _end_early(self, name: str, path: str) -> None:
+    def _end_early(self, name: str, path: str) -> LoadResult:
         """Cut off the incomplete command or transaction at the end of a file, if aof-load-truncated allows it."""
         log = self._server.log
         if self._logged.is_inside_transaction():
@@ -238,9 +228,8 @@ class AofLoader:
                 log.warning(f"Error truncating the AOF file {name}: {failure.strerror}")
             else:
                 log.warning(f"AOF {name} loaded anyway because aof-load-truncated is enabled")
-                self.result = LoadResult.TRUNCATED
                 self._server.aof.was_truncated = True
-                return
+                return LoadResult.TRUNCATED
         else:
             log.warning(f"The last complete command of {name} ends at offset {self._logged.valid_up_to}")
         log.warning(
@@ -248,7 +237,7 @@ class AofLoader:
             "then use ./redis-check-aof --fix <filename.manifest>. 2) Alternatively you can set the "
             "'aof-load-truncated' configuration option to yes and restart the server."
         )
-        self.result = LoadResult.FAILED
+        return LoadResult.FAILED
 
 
 def _end_of_data(file: BinaryIO, size: int) -> int:
