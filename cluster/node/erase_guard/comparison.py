@@ -7,17 +7,16 @@ informs the operator; it does not decide about an alarm (files.py).
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, BinaryIO, Final, NamedTuple
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, BinaryIO, Final
 
-import attrs
 import trio
 
 from cluster.base import clock
 from cluster.base.machine import MACHINE
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.slots.hashing import key_slot
-from cluster.store.persistence.rdb_entries import EntryParser
+from cluster.store.persistence.rdb_entries import Entry, EntryParser
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node
@@ -33,64 +32,42 @@ class DataUnavailable(Exception):
     """Raised when this node has no up-to-date copy of its shard's data."""
 
 
-class Key(NamedTuple):
-    database: int
-    name: bytes
-    expire_ms: int | None
-
-
-@attrs.define
-class Finding:
-    """The outcome of a comparison."""
-
-    keys: int = 0
-    missing: int = 0
-
-
-class Comparison:
+class Comparison(contextlib.ExitStack):
     """One comparison, with its connections. Leaving the block closes them.
 
     The methods raise DataUnavailable, and OSError if a master does not answer.
     """
 
     def __init__(self, server: Server) -> None:
+        super().__init__()
         self._server = server
         self._links: dict[str, PeerConnection] = {}
-        self._closing = contextlib.ExitStack()
 
-    def __enter__(self) -> Comparison:
-        return self
-
-    def __exit__(self, *_failure: object) -> None:
-        self._closing.close()
-
-    async def of_file(self, file: BinaryIO) -> Finding:
-        """Compare all keys of a snapshot. Raises RdbError."""
-        finding = Finding()
+    async def of_file(self, file: BinaryIO) -> tuple[int, int]:
+        """Return the number of keys in a snapshot, and how many of them the cluster lacks. Raises RdbError."""
+        keys = missing = 0
         for entries in EntryParser(MACHINE.files.fstat(file.fileno()).st_size).portions(file):
-            missing = await self._missing_of(Key(entry.database, entry.key, entry.expire_ms) for entry in entries)
-            finding.keys += len(entries)
-            finding.missing += len(missing)
+            missing += await self._count_missing(entries)
+            keys += len(entries)
             await trio.sleep(_PAUSE_S)
-        return finding
+        return keys, missing
 
-    async def _missing_of(self, keys: Iterable[Key]) -> list[Key]:
-        """Return the keys that the cluster lacks."""
+    async def _count_missing(self, entries: list[Entry]) -> int:
         server, now_ms = self._server, clock.unix_ms()
         if not has_present_data(server):
             raise DataUnavailable
-        missing: list[Key] = []
-        foreign: dict[str, tuple[Node, list[Key]]] = {}
+        missing = 0
+        foreign: dict[str, tuple[Node, list[Entry]]] = {}
         databases = server.keyspace.databases
-        for key in keys:
-            if key.expire_ms is not None and key.expire_ms <= now_ms:
+        for entry in entries:
+            if entry.expire_ms is not None and entry.expire_ms <= now_ms:
                 continue
-            if (master := self._other_master_of(key.name)) is not None:
-                foreign.setdefault(master.node_id, (master, []))[1].append(key)
-            elif key.database >= len(databases) or not databases[key.database].contains(key.name):
-                missing.append(key)
-        for master, its_keys in foreign.values():
-            missing += await self._ask(master, its_keys)
+            if (master := self._other_master_of(entry.key)) is not None:
+                foreign.setdefault(master.node_id, (master, []))[1].append(entry)
+            elif entry.database >= len(databases) or not databases[entry.database].contains(entry.key):
+                missing += 1
+        for master, its_entries in foreign.values():
+            missing += await self._ask(master, its_entries)
         return missing
 
     def _other_master_of(self, name: bytes) -> Node | None:
@@ -101,25 +78,25 @@ class Comparison:
     async def _connect(self, master: Node) -> None:
         server = self._server
         link = await PeerConnection.open(server, master.ip, master.port, uses_tls=server.settings.tls_cluster)
-        self._links[master.node_id] = self._closing.enter_context(link)
+        self._links[master.node_id] = self.enter_context(link)
         await link.ask(*server.peer_requests.further_login(master.ip, master.port))
 
-    async def _ask(self, master: Node, keys: Sequence[Key]) -> list[Key]:
+    async def _ask(self, master: Node, entries: list[Entry]) -> int:
         commands: list[Sequence[bytes]] = []
-        for key in keys:
-            commands += [(b"SELECT", b"%d" % key.database), (b"EXISTS", key.name)]
+        for entry in entries:
+            commands += [(b"SELECT", b"%d" % entry.database), (b"EXISTS", entry.key)]
         with trio.move_on_after(ANSWER_S) as timeout:
             if master.node_id not in self._links:
                 await self._connect(master)
             replies = await self._links[master.node_id].ask(*commands)
         if timeout.cancelled_caught:
             raise ConnectionError(f"{master.ip}:{master.port} does not answer")
-        missing = []
-        for key, selected, count in zip(keys, replies[::2], replies[1::2], strict=True):
+        missing = 0
+        for entry, selected, count in zip(entries, replies[::2], replies[1::2], strict=True):
             if not isinstance(count, int):
                 raise ConnectionError(f"{master.ip}:{master.port} answers {str(count)[:100]!a}")
-            if not count or (key.database and selected != b"OK"):
-                missing.append(key)
+            if not count or (entry.database and selected != b"OK"):
+                missing += 1
         return missing
 
 
