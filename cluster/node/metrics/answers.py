@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Final
 
@@ -20,32 +19,22 @@ REQUEST_BYTES_MAX: Final = 8192
 _FIRST_LINE: Final = re.compile(rb"([A-Z]+) (/[^ ?]*)(?:\?\S*)? HTTP/1\.[01]\r?\n")
 _PROTECTED: Final = "Protected mode refuses your address. Set a password, or protected-mode no.\n"
 
-Answer = tuple[HTTPStatus, str]
 
-
-def _metrics(server: Server, ip: str) -> Answer:
+def _content(server: Server, path: bytes, ip: str) -> tuple[HTTPStatus, str]:
+    if path == b"/live":
+        return HTTPStatus.OK, "live\n"
+    if path == b"/ready":
+        if (reason := reason_to_wait(server)) is not None:
+            return HTTPStatus.SERVICE_UNAVAILABLE, f"not ready: {reason}\n"
+        return HTTPStatus.OK, "ready\n"
+    if path != b"/metrics":
+        return HTTPStatus.NOT_FOUND, "Ask for /metrics, /live or /ready.\n"
     if refusal_for_remote(server, ip) is not None:
         return HTTPStatus.FORBIDDEN, _PROTECTED
     page = Page()
     add_exporter_metrics(page, server)
     add_own_metrics(page, server)
     return HTTPStatus.OK, page.text()
-
-
-def _live(server: Server, ip: str) -> Answer:
-    return HTTPStatus.OK, "live\n"
-
-
-def _ready(server: Server, ip: str) -> Answer:
-    reason = reason_to_wait(server)
-    return (HTTPStatus.OK, "ready\n") if reason is None else (HTTPStatus.SERVICE_UNAVAILABLE, f"not ready: {reason}\n")
-
-
-_PATHS: Final[dict[bytes, Callable[[Server, str], Answer]]] = {
-    b"/metrics": _metrics,
-    b"/live": _live,
-    b"/ready": _ready,
-}
 
 
 def answer(server: Server, request: bytes, ip: str) -> bytes | None:
@@ -60,8 +49,7 @@ def answer(server: Server, request: bytes, ip: str) -> bytes | None:
     method, path = line.groups()
     if method not in (b"GET", b"HEAD"):
         return _response(HTTPStatus.METHOD_NOT_ALLOWED, "This port is read-only.\n")
-    handler = _PATHS.get(path.rstrip(b"/"))
-    status, text = handler(server, ip) if handler else (HTTPStatus.NOT_FOUND, "Ask for /metrics, /live or /ready.\n")
+    status, text = _content(server, path.rstrip(b"/"), ip)
     return _response(status, text, has_body=method == b"GET")
 
 
