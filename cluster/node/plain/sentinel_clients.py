@@ -17,11 +17,12 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from cluster.base import clock
+from cluster.base.resp.encode import bulk
 from cluster.base.settings import encode_text
 from cluster.gossip.nodes import Node
 from cluster.node.plain.outage import ELECTION_MS
 from cluster.node.plain.roles import UNANSWERED_MS
-from cluster.node.plain.sentinel_events import Event, ShardView, encode_message, events_between, message_heads
+from cluster.node.plain.sentinel_events import Event, ShardView, events_between, message_heads
 from cluster.node.plain.sentinel_tap import Replay, asks_sentinel, suits_sentinel
 from cluster.store.sessions.channels import ChannelKind
 from cluster.store.sessions.registry import Command
@@ -122,7 +123,7 @@ class SentinelClients:
         for event in events:
             for head in message_heads(event.channel, channels, patterns):
                 text = encode_text(event.text(settings.cluster_plain_name, endpoint_of))
-                client.push(encode_message([*head, text], is_resp3=client.encoder.version == 3))
+                client.push(client.encoder.push([bulk(word) for word in (*head, text)]))
         is_master_elsewhere = self._port.roles.why_not_serving() and self._addresses.knows_master()
         if is_master_elsewhere and not held.is_anonymous and self._may_hear_keys([*channels, *patterns]):
             self._port.disconnect(client)

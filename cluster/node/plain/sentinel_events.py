@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 
-from cluster.base.resp.encode import bulk_array
 from cluster.gossip.nodes import Node
 from cluster.store.keyspace.glob import matches
 
@@ -101,8 +100,3 @@ def message_heads(channel: bytes, channels: Collection[bytes], patterns: Iterabl
     """Return the words before the payload of each message that a client with these subscriptions gets."""
     heads = [[b"message", channel]] if channel in channels else []
     return heads + [[b"pmessage", each, channel] for each in patterns if each and matches(each, channel)]
-
-
-def encode_message(words: list[bytes], *, is_resp3: bool) -> bytes:
-    """Encode a Pub/Sub message."""
-    return (b">" if is_resp3 else b"*") + bulk_array(words)[1:]
