@@ -138,18 +138,15 @@ class AclAdapter:
                     self._disconnect(client)
 
     def _removed(self, user: User) -> None:
+        """Disconnect the clients of a deleted user.
+
+        If the transaction of one is running, the rest has no permission. Redis runs it as ``default``.
+        """
         for client in list(self._server.sessions.by_id.values()):
             if client.user is user:
-                self._revoke(client)
-
-    def _revoke(self, client: Client) -> None:
-        """Disconnect a client of a deleted user.
-
-        If its transaction is running, the rest has no permission. Redis runs it as ``default``.
-        """
-        client.user = User.create(client.user.name, self._acl.catalog)
-        self._server.sessions.set_authenticated(client, authenticated=False)
-        self._disconnect(client)
+                client.user = User.create(user.name, self._acl.catalog)
+                self._server.sessions.set_authenticated(client, authenticated=False)
+                self._disconnect(client)
 
     def _disconnect(self, client: Client) -> None:
         """Disconnect a client at once, or after its reply if its request is running."""

@@ -6,7 +6,7 @@ Where a cluster client would get MOVED or CLUSTERDOWN, the connection is closed.
 * Entry point: port.py (``server.plain``, which is None while the port is disabled).
 * Accepting and closing connections: admission.py, closing.py, roles.py, outage.py.
 * Proxying: opening.py, relay.py and link_ports.py on the replica; proxied.py on the master.
-* INFO, ROLE and CONFIG GET: replies.py.
+* INFO and CONFIG GET: replies.py.
 * Sentinel emulation: sentinel.py, sentinel_commands.py, sentinel_addresses.py; its connections and events in
   sentinel_clients.py, sentinel_events.py and sentinel_tap.py.
 

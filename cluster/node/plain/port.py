@@ -15,7 +15,7 @@ from cluster.node.plain.admission import Admission
 from cluster.node.plain.closing import REVIEW_MS, Closing
 from cluster.node.plain.link_ports import LinkPorts
 from cluster.node.plain.proxied import accept_proxied
-from cluster.node.plain.replies import plain_directives, plain_field, port_of_replica
+from cluster.node.plain.replies import plain_directives, plain_field
 from cluster.node.plain.roles import Roles
 from cluster.node.plain.sentinel import SentinelEmulation
 from cluster.slots.hashing import SLOT_COUNT
@@ -138,7 +138,7 @@ class PlainPort:
             return self.sentinel.info(client, wanted)
         if client.has_asked_sentinel and wanted == {b"server"} and not self._may_run_info(client):
             return encode_text("\r\n".join(["# Server", *self.sentinel.mode_info("standalone"), ""]))
-        return info_text(self._server, wanted, partial(plain_field, client))
+        return info_text(self._server, wanted, partial(plain_field, self, client))
 
     def _may_run_info(self, client: Session) -> bool:
         server, argv = self._server, [b"info", b"server"]
@@ -146,8 +146,15 @@ class PlainPort:
         return cmd is None or server.acl.check(client.user, cmd, argv, client.db.index) is None
 
     def port_of_replica(self, host: str, port: int) -> int:
-        """Return the port of a replica for ROLE of a plain client."""
-        return port_of_replica(self._server, host, port)
+        """Return the plain port of the replica that has announced this address, or else ``port``.
+
+        Some libraries send their reads to the replicas that INFO or ROLE names. A client port would answer MOVED.
+        """
+        cluster = self._server.cluster
+        for node in () if cluster is None else cluster.myself.replicas:
+            if host in (node.ip, node.hostname) and port in (node.port, node.second_port):
+                return self.sentinel.addresses.port(node) or port
+        return port
 
     def directives(self, client: Session, pairs: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
         """Return the pairs of CONFIG GET for a plain client."""

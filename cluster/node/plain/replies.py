@@ -1,4 +1,4 @@
-"""The fields of INFO and ROLE, and the directives, that have other values for a client of the plain port."""
+"""The fields of INFO, and the directives, that have other values for a client of the plain port."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from cluster.node.server import Server
+    from cluster.node.plain.port import PlainPort
     from cluster.store.sessions.session import Session
 
 _FIELDS: Final = {
@@ -18,27 +18,15 @@ _FIELDS: Final = {
 _REPLICA: Final = re.compile(r"ip=(.*),port=(\d+)(,state=.*)")
 
 
-def plain_field(client: Session, name: str, value: object) -> object:
+def plain_field(plain: PlainPort, client: Session, name: str, value: object) -> object:
     """Return the value that a server without cluster mode would show to this client in a field of INFO."""
     if name == "tcp_port":
         return _port(client)
     if name == "role" and client.is_shown_replica():
         return "slave"
     if name.startswith("slave") and (match := _REPLICA.fullmatch(str(value))):
-        return f"ip={match[1]},port={port_of_replica(client.server, match[1], int(match[2]))}{match[3]}"
+        return f"ip={match[1]},port={plain.port_of_replica(match[1], int(match[2]))}{match[3]}"
     return _FIELDS.get(name, value)
-
-
-def port_of_replica(server: Server, host: str, port: int) -> int:
-    """Return the plain port of the replica that has announced this address, or else ``port``.
-
-    Some libraries send their reads to the replicas that INFO or ROLE names. A client port would answer MOVED.
-    """
-    if server.cluster is not None and server.plain is not None:
-        for node in server.cluster.myself.replicas:
-            if host in (node.ip, node.hostname) and port in (node.port, node.second_port):
-                return server.plain.sentinel.addresses.port(node) or port
-    return port
 
 
 def plain_directives(client: Session) -> dict[bytes, bytes]:

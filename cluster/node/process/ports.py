@@ -26,16 +26,13 @@ def start_listening(server: Server, listeners: Sequence[socket.socket]) -> bool:
         return False
     for sock in listeners:
         server.reactor.acceptor.listen(sock)
-    return not server.settings.metrics_port or _listen_for_metrics(server)
+    if server.settings.metrics_port:
+        from cluster.node.metrics.port import MetricsPort  # noqa: PLC0415 - Other nodes do not wait for this import.
 
-
-def _listen_for_metrics(server: Server) -> bool:
-    from cluster.node.metrics.port import MetricsPort  # noqa: PLC0415 - Other nodes do not wait for this import.
-
-    server.metrics = MetricsPort(server)
-    try:
-        server.metrics.listen()
-    except ConfigError as failure:
-        server.log.warning(f"{failure}, aborting.")
-        return False
+        server.metrics = MetricsPort(server)
+        try:
+            server.metrics.listen()
+        except ConfigError as failure:
+            server.log.warning(f"{failure}, aborting.")
+            return False
     return True
