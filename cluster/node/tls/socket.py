@@ -10,6 +10,7 @@ data that is not encrypted.
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 import re
@@ -137,10 +138,8 @@ class TlsSocket(socket.socket):
 
     def send_alert(self) -> None:
         """Send the alert that OpenSSL has prepared, if the kernel takes it now."""
-        try:
+        with contextlib.suppress(OSError):
             self._flush()
-        except OSError:
-            pass
 
     # Data -------------------------------------------------------------------------------------------------------------
 
@@ -167,10 +166,8 @@ class TlsSocket(socket.socket):
 
     def end_reading(self) -> None:
         """Let the owner notice the end of the stream: the descriptor becomes readable, and ``recv`` returns b""."""
-        try:
+        with contextlib.suppress(OSError):
             self.shutdown(socket.SHUT_RD)
-        except OSError:
-            pass
 
     def send(self, data: ReadableBuffer, flags: int = 0) -> int:
         """Encrypt and send the beginning of ``data``; return its size.
@@ -225,10 +222,8 @@ class TlsSocket(socket.socket):
         """Tell the peer that the stream ends, if the kernel takes that now, and close the socket."""
         if self._is_ready:
             self._is_ready = False
-            try:
+            with contextlib.suppress(OSError, ValueError):  # There is no need to wait for the end of the peer's stream.
                 self.stream.tls.unwrap()
-            except (OSError, ValueError):
-                pass  # The peer has not ended its stream. There is no need to wait for that.
             self.send_alert()
         super().close()
 
