@@ -34,7 +34,6 @@ class TimeShare:
         self._deadline_ns = clock.monotonic_ns() + min(max(earned_ns, self._slice_ns_min), SLICE_NS_MAX)
 
     def has_time(self) -> bool:
-        """Return whether the current slice continues."""
         return clock.monotonic_ns() < self._deadline_ns
 
     def reset(self) -> None:

@@ -68,11 +68,9 @@ class MigrateConnection:
 
     @property
     def is_encrypted(self) -> bool:
-        """True if the connection uses TLS."""
         return isinstance(self.sock, ssl.SSLSocket)
 
     def close(self) -> None:
-        """Close the socket."""
         self.sock.close()
 
 

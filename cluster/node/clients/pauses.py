@@ -96,7 +96,6 @@ class ClientPauses:
         return may_replicate and now_ms < max(self._writes_until_ms, self._failover_until_ms)
 
     def holds_for_backup(self) -> bool:
-        """Return whether a backup pauses writes."""
         return bool(self._backups_until_ms) and clock.monotonic_ms() < max(self._backups_until_ms.values())
 
     def describe(self) -> tuple[str, str, int]:
@@ -147,7 +146,6 @@ class ClientPauses:
         return any(not slots or held & slots for held in self._held_slots)
 
     def pause_slots(self, paused: int, closed: int) -> None:
-        """Set ``paused_slots`` and ``closed_slots``."""
         is_relaxed = self.paused_slots & ~paused or self.closed_slots & ~closed
         self.paused_slots, self.closed_slots = paused, closed
         if is_relaxed:

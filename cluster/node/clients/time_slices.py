@@ -65,7 +65,6 @@ class TimeSlices:
             self._began_cpu_s = clock.SOURCE.thread_s()
 
     def end(self, now_ns: int) -> None:
-        """End the current time slice."""
         if now_ns > self.ends_ns:
             self.must_yield = True
             self._break_s = max(clock.SOURCE.thread_s() - self._began_cpu_s, BREAK_S_MIN)

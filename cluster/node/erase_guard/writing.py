@@ -62,7 +62,6 @@ class Writing:
         return warnings[0] if warnings else "the process that was writing it was killed"
 
     async def wait(self) -> None:
-        """Wait for the end of the child."""
         while not self.has_ended():
             await trio.sleep(POLL_S)
 

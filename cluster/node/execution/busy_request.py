@@ -69,6 +69,5 @@ class BusyRequest:
         self._deferred.append(change)
 
     def end(self) -> None:
-        """Apply the deferred changes in order."""
         for change in self._deferred:
             attempt(self._server.report_exception, change)

@@ -62,7 +62,6 @@ class CommandFault:
     has_hit: bool = False
 
     def matches(self, cmd: Command, argv: list[bytes]) -> bool:
-        """Return whether the fault is meant for this command."""
         if self.key is not None and self.key not in keys_of(cmd, argv):
             return False
         if self.name:

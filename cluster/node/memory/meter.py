@@ -68,7 +68,6 @@ class MemoryMeter:
         return min(size, settings.maxmemory or size)
 
     def indexes_bytes(self) -> int:
-        """Return the memory of the search indexes."""
         search = self._server.search
         return 0 if search is None else search.memory_bytes + search.cursors.memory_bytes
 

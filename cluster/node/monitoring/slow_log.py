@@ -49,7 +49,6 @@ class SlowLog:
         self._next_id = 0
 
     def add(self, client: Session, argv: list[bytes], amount: int) -> None:
-        """Add a request of ``client``."""
         max_entries = self._max_entries()
         if not max_entries and not client.server.settings.compat_mode.slowlog_uses_ids_while_off:
             return
@@ -65,7 +64,6 @@ class SlowLog:
             self.text_bytes -= self.entries.pop().text_bytes
 
     def clear(self) -> None:
-        """Remove all entries."""
         self.entries.clear()
         self.text_bytes = 0
 

@@ -58,7 +58,6 @@ class _Waiting:
     """True if the client has sent a request, and has kept its connection open while no master answered."""
 
     def peek_for_request(self) -> None:
-        """Set ``awaits_reply``."""
         with contextlib.suppress(OSError):
             if not self.awaits_reply and MACHINE.network.peek(self.sock):
                 self.awaits_reply = not MACHINE.network.has_hung_up(self.sock)

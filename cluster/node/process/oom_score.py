@@ -50,7 +50,6 @@ class OomScore:
         return self._write(os.getpid(), self._score(role))
 
     def adjust_child(self, pid: int) -> None:
-        """Set the score of a child that was just forked."""
         if self._before is not None:
             self._write(pid, self._score(_CHILD))
 

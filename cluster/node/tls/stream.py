@@ -64,7 +64,6 @@ class TlsStream:
         return data
 
     def _decrypt_long(self, received: bytes) -> bytes | None:
-        """Decrypt a long input in parts."""
         chunks: list[bytes] = []
         for start in range(0, len(received), _INPUT_BYTES):
             try:
