@@ -8,7 +8,6 @@ Source: ACLSetSelector in acl.c. As in C, words are compared without regard to c
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final, final
 
 from cluster.base.native.patterns import MATCHES_ANY
@@ -27,6 +26,8 @@ READ: Final = 1
 WRITE: Final = 2
 READ_AND_WRITE: Final = READ | WRITE
 """Permissions on keys: those that a key pattern gives, and those that a request needs."""
+_KEY_PERMISSIONS: Final = {b"%R": READ, b"%W": WRITE, **dict.fromkeys((b"", b"%RW", b"%WR"), READ_AND_WRITE)}
+"""By what stands before the ``~``. Redis 7.0 also accepts ``%`` alone, and crashes when it describes the user."""
 
 
 @final
@@ -133,33 +134,45 @@ class Selector:
         self._patterns_for_keys, self._patterns_for_prefixes, self._patterns_for_channels = [], [], []
         self._allowed_names, self._last_key = set(), None
         word = c_string(rule)
-        action = _WORDS.get(word.lower())
-        if action is not None:
-            action(self)
-            return
-        if self.catalog.compat_mode.acl_has_database_rules and self._choose_databases(word.lower()):
-            return
-        prefixed = _PREFIXES.get(word[:1])
-        if prefixed is None:
-            raise RuleError(errors.SYNTAX)
-        if not word.startswith((b"+", b"-")):
-            prefixed(self, rule)
-        elif not self._apply_to_modules(word[1:].lower(), allow=word.startswith(b"+")):
-            prefixed(self, rule)
-            if self.catalog.compat_mode.acl_repeats_rules:
-                self._note_command_rule(word[:1], word[1:].lower())
-
-    def _choose_databases(self, word: bytes) -> bool:
-        """Apply a rule about databases; return False if the word is no such rule."""
-        if word in _DATABASE_WORDS:
-            self.databases = _DATABASE_WORDS[word]
-        elif word.startswith(b"db="):
-            self.databases = parse_databases(word[3:])
+        lowered = word.lower()
+        has_database_rules = self.catalog.compat_mode.acl_has_database_rules
+        if lowered in (b"allkeys", b"~*", b"resetkeys"):
+            self.all_keys = lowered != b"resetkeys"
+            self.key_patterns.clear()
+        elif lowered in (b"allchannels", b"&*", b"resetchannels"):
+            self.all_channels = lowered != b"resetchannels"
+            self.channel_patterns.clear()
+        elif lowered in (b"allcommands", b"+@all"):
+            self._reset_commands(allow=True)
+        elif lowered in (b"nocommands", b"-@all"):
+            self._reset_commands(allow=False)
+        elif has_database_rules and lowered in _DATABASE_WORDS:
+            self.databases = _DATABASE_WORDS[lowered]
+        elif has_database_rules and lowered.startswith(b"db="):
+            self.databases = parse_databases(lowered[3:])
+        elif word.startswith((b"~", b"%")):
+            self._add_keys(rule)
+        elif word.startswith(b"&"):
+            self._add_channels(rule)
+        elif word.startswith((b"+", b"-")):
+            self._apply_to_commands(word[:1], word[1:])
         else:
-            return False
-        return True
+            raise RuleError(errors.SYNTAX)
 
     # Commands -----------------------------------------------------------------------------------------------
+
+    def _apply_to_commands(self, sign: bytes, name: bytes) -> None:
+        allow = sign == b"+"
+        if self._apply_to_modules(name.lower(), allow=allow):
+            return
+        if name.startswith(b"@"):
+            self._change_category(name[1:], allow=allow)
+        elif allow and b"|" in name:
+            self._allow_part(name)
+        else:
+            self._change_commands(self._find(name).reach, allow=allow)
+        if self.catalog.compat_mode.acl_repeats_rules:
+            self._note_command_rule(sign, name.lower())
 
     def _apply_to_modules(self, name: bytes, *, allow: bool) -> bool:
         """Apply a rule to the commands that have no bits. Return True if it concerns only these."""
@@ -183,16 +196,9 @@ class Selector:
                 del rules[replaced]
         rules[name] = sign
 
-    def _allow_all_commands(self) -> None:
-        self.commands = ALL_COMMANDS
-        self.all_commands = True
-        self.first_arguments.clear()
-        self.command_rules.clear()
-        self.module_rules.clear()
-
-    def _forbid_all_commands(self) -> None:
-        self.commands = NO_COMMANDS
-        self.all_commands = False
+    def _reset_commands(self, *, allow: bool) -> None:
+        self.commands = ALL_COMMANDS if allow else NO_COMMANDS
+        self.all_commands = allow
         self.first_arguments.clear()
         self.command_rules.clear()
         self.module_rules.clear()
@@ -206,15 +212,6 @@ class Selector:
         if self.first_arguments:
             for bit in [bit for bit in self.first_arguments if bit & mask]:
                 del self.first_arguments[bit]
-
-    def _allow(self, rule: bytes) -> None:
-        name = c_string(rule)[1:]
-        if name.startswith(b"@"):
-            self._change_category(name[1:], allow=True)
-        elif b"|" not in name:
-            self._change_commands(self._find(name).reach, allow=True)
-        else:
-            self._allow_part(name)
 
     def _allow_part(self, name: bytes) -> None:
         """Allow ``container|subcommand``, or ``command|first-argument`` for a command without subcommands."""
@@ -233,13 +230,6 @@ class Selector:
         )
         self.first_arguments.setdefault(command.bit, {}).setdefault(part.lower(), part)
 
-    def _forbid(self, rule: bytes) -> None:
-        name = c_string(rule)[1:]
-        if name.startswith(b"@"):
-            self._change_category(name[1:], allow=False)
-        else:
-            self._change_commands(self._find(name).reach, allow=False)
-
     def _change_category(self, name: bytes, *, allow: bool) -> None:
         category = self.catalog.categories.get(name.lower())
         if category is None:
@@ -254,30 +244,12 @@ class Selector:
 
     # Keys and channels --------------------------------------------------------------------------------------
 
-    def _allow_all_keys(self) -> None:
-        self.all_keys = True
-        self.key_patterns.clear()
-
-    def _forbid_all_keys(self) -> None:
-        self.all_keys = False
-        self.key_patterns.clear()
-
-    def _allow_all_channels(self) -> None:
-        self.all_channels = True
-        self.channel_patterns.clear()
-
-    def _forbid_all_channels(self) -> None:
-        self.all_channels = False
-        self.channel_patterns.clear()
-
     def _add_keys(self, rule: bytes) -> None:
         if self.all_keys:
             raise RuleError(errors.KEYS_AFTER_ALL)
-        permission = READ_AND_WRITE
-        pattern = rule[1:]
-        if rule.startswith(b"%"):
-            permission, pattern = _split_key_rule(rule)
-        if has_blanks(pattern):
+        letters, _, pattern = rule.partition(b"~")
+        permission = _KEY_PERMISSIONS.get(letters.upper())
+        if permission is None or has_blanks(pattern):
             raise RuleError(errors.SYNTAX)
         self.key_patterns[pattern] = self.key_patterns.get(pattern, 0) | permission
 
@@ -288,49 +260,6 @@ class Selector:
         if has_blanks(pattern):
             raise RuleError(errors.SYNTAX)
         self.channel_patterns[pattern] = None
-
-
-_LETTERS: Final = {0x52: READ, 0x72: READ, 0x57: WRITE, 0x77: WRITE}
-
-
-def _split_key_rule(rule: bytes) -> tuple[int, bytes]:
-    """Split ``%R~pattern``, ``%W~pattern`` or ``%RW~pattern`` into permission and pattern.
-
-    A rule without a letter is refused: it gives no permission. Redis 7.0 accepts it and crashes when it describes the
-    user.
-    """
-    permission = 0
-    offset = 1
-    while offset < len(rule) and rule[offset] != 0x7E:
-        letter = _LETTERS.get(rule[offset])
-        if letter is None or letter & permission:
-            raise RuleError(errors.SYNTAX)
-        permission |= letter
-        offset += 1
-    if not permission:
-        raise RuleError(errors.SYNTAX)
-    return permission, rule[offset + 1 :]
-
-
-_WORDS: Final[dict[bytes, Callable[[Selector], None]]] = {
-    b"allkeys": Selector._allow_all_keys,
-    b"~*": Selector._allow_all_keys,
-    b"resetkeys": Selector._forbid_all_keys,
-    b"allchannels": Selector._allow_all_channels,
-    b"&*": Selector._allow_all_channels,
-    b"resetchannels": Selector._forbid_all_channels,
-    b"allcommands": Selector._allow_all_commands,
-    b"+@all": Selector._allow_all_commands,
-    b"nocommands": Selector._forbid_all_commands,
-    b"-@all": Selector._forbid_all_commands,
-}
-_PREFIXES: Final[dict[bytes, Callable[[Selector, bytes], None]]] = {
-    b"~": Selector._add_keys,
-    b"%": Selector._add_keys,
-    b"&": Selector._add_channels,
-    b"+": Selector._allow,
-    b"-": Selector._forbid,
-}
 
 
 def has_blanks(name: bytes) -> bool:

@@ -7,7 +7,7 @@ The object stays the same when the user's rules change, because sessions refer t
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Final
 
 from cluster.base.resp.parser import split_inline
@@ -18,8 +18,7 @@ from cluster.store.acl.errors import DefinitionError, RuleError
 from cluster.store.acl.passwords import hash_password, is_salted, matches
 from cluster.store.acl.selectors import Selector
 
-_HASH_LENGTH: Final = 64
-_HEX: Final = frozenset(b"0123456789abcdef")
+_HASH: Final = re.compile(rb"[0-9a-f]{64}")
 _DESCRIBED_SELECTOR: Final = re.compile(
     rb"\((?:[%~]\S* )*(?:&\*|resetchannels(?: &\S*)*)(?: db=\S+| resetdbs)? [+-]@all(?: [+-][^ )|]+(?:\|\S*)?)*\)"
 )
@@ -100,38 +99,30 @@ class User:
         if not rule:
             return
         word = c_string(rule).lower()
-        action = _WORDS.get(word)
-        if action is not None:
-            action(self)
+        if word in (b"on", b"off"):
+            self.enabled = word == b"on"
+        elif word in (b"sanitize-payload", b"skip-sanitize-payload"):
+            self.sanitizes_payload = word == b"sanitize-payload"
+        elif word in (b"nopass", b"resetpass"):
+            self.nopass = word == b"nopass"
+            self.passwords.clear()
+        elif word == b"clearselectors":
+            self._clear_selectors()
         elif word == b"reset":
             self._reset(all_channels_by_default)
-        elif rule[:1] in _PASSWORD_RULES:
-            _PASSWORD_RULES[rule[:1]](self, rule[1:])
+        elif rule.startswith(b">"):
+            self._add_hash(hash_password(rule[1:]))
+        elif rule.startswith(b"#"):
+            self._add_hash(rule[1:])
+        elif rule.startswith(b"<"):
+            self._remove_hash(hash_password(rule[1:]))
+        elif rule.startswith(b"!"):
+            self._remove_hash(rule[1:])
         elif rule.startswith(b"(") and rule.endswith(b")"):
             self._add_selector(rule, all_channels_by_default)
         else:
             self.root.apply(rule)
         self.is_unrestricted = self._has_unrestricted_addition or self.root.is_unrestricted
-
-    def _set_on(self) -> None:
-        self.enabled = True
-
-    def _set_off(self) -> None:
-        self.enabled = False
-
-    def _skip_sanitizing(self) -> None:
-        self.sanitizes_payload = False
-
-    def _sanitize(self) -> None:
-        self.sanitizes_payload = True
-
-    def _set_nopass(self) -> None:
-        self.nopass = True
-        self.passwords.clear()
-
-    def _reset_passwords(self) -> None:
-        self.nopass = False
-        self.passwords.clear()
 
     def _clear_selectors(self) -> None:
         del self.selectors[1:]
@@ -139,14 +130,11 @@ class User:
 
     def _reset(self, all_channels: bool) -> None:
         """Reset the rules to those of a new user, but with ``sanitize-payload`` set."""
-        self._reset_passwords()
+        self.passwords.clear()
         self._clear_selectors()
         self.selectors = [Selector(self.root.catalog, all_channels=all_channels)]
-        self.enabled = False
+        self.enabled = self.nopass = False
         self.sanitizes_payload = True
-
-    def _add_password(self, password: bytes) -> None:
-        self._add_hash(hash_password(password))
 
     def _add_hash(self, hashed: bytes) -> None:
         _check_hash(hashed)
@@ -154,9 +142,6 @@ class User:
             self.passwords[hashed] = None
         self._may_have_salted |= is_salted(hashed)
         self.nopass = False
-
-    def _remove_password(self, password: bytes) -> None:
-        self._remove_hash(hash_password(password))
 
     def _remove_hash(self, hashed: bytes) -> None:
         _check_hash(hashed)
@@ -175,25 +160,8 @@ class User:
         self._has_unrestricted_addition |= selector.is_unrestricted
 
 
-_WORDS: Final[dict[bytes, Callable[[User], None]]] = {
-    b"on": User._set_on,
-    b"off": User._set_off,
-    b"skip-sanitize-payload": User._skip_sanitizing,
-    b"sanitize-payload": User._sanitize,
-    b"nopass": User._set_nopass,
-    b"resetpass": User._reset_passwords,
-    b"clearselectors": User._clear_selectors,
-}
-_PASSWORD_RULES: Final[dict[bytes, Callable[[User, bytes], None]]] = {
-    b">": User._add_password,
-    b"#": User._add_hash,
-    b"<": User._remove_password,
-    b"!": User._remove_hash,
-}
-
-
 def _check_hash(hashed: bytes) -> None:
-    if len(hashed) != _HASH_LENGTH or not all(byte in _HEX for byte in hashed):
+    if not _HASH.fullmatch(hashed):
         raise RuleError(errors.BAD_HASH)
 
 
