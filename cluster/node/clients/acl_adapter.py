@@ -144,7 +144,7 @@ class AclAdapter:
         """
         for client in list(self._server.sessions.by_id.values()):
             if client.user is user:
-                client.user = User.create(user.name, self._acl.catalog)
+                client.user = User(user.name, self._acl.catalog)
                 self._server.sessions.set_authenticated(client, authenticated=False)
                 self._disconnect(client)
 

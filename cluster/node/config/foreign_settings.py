@@ -142,7 +142,7 @@ def advice_on_users(separator: str, users: Iterable[Sequence[bytes]], settings: 
         catalog = Catalog(read_records, COMPAT_MODES[mode])
         all_channels = settings.acl_pubsub_default == "allchannels"
         for words in rules_of_users:
-            user = User.create(b"user", catalog, all_channels=all_channels)
+            user = User(b"user", catalog, all_channels=all_channels)
             for rule in merge_selectors(words):
                 user.apply(rule, all_channels_by_default=all_channels)
 

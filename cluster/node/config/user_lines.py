@@ -72,7 +72,7 @@ class UserLines:
             raise _refused(name, "Duplicate user found. A user can only be defined once in config files")
         line = [b"user", *arguments]
         all_channels = self._settings.acl_pubsub_default == "allchannels"
-        user = User.create(name, self._catalog, all_channels=all_channels)
+        user = User(name, self._catalog, all_channels=all_channels)
         try:
             rules = merge_selectors(words)
         except DefinitionError:

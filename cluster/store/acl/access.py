@@ -9,19 +9,15 @@ Source: acl.c of Redis 7.0.15.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, final
 
 from cluster.base.resp.quoting import c_string
 from cluster.base.settings import Settings
 from cluster.store.acl.catalog import Catalog
-from cluster.store.acl.checks import Checker, Denial, KeyFinder, PrefixFinder, every_key
+from cluster.store.acl.checks import Checker, KeyFinder, PrefixFinder, every_key
 from cluster.store.acl.errors import DefinitionError, RuleError
 from cluster.store.acl.log import AccessLog
-from cluster.store.acl.selectors import READ
 from cluster.store.acl.users import User, merge_selectors
-
-if TYPE_CHECKING:
-    from cluster.store.sessions.registry import Command
 
 DEFAULT_NAME: Final = b"default"
 _ALL_POWERFUL: Final = (b"+@all", b"~*", b"&*", b"on", b"nopass")
@@ -30,8 +26,9 @@ UserListener = Callable[[User, User], None]
 """Function called as (user, copy of the user before the change) after the rules of a user changed."""
 
 
-class AccessControl:
-    """The users of the server and their permissions."""
+@final
+class AccessControl(Checker):
+    """The users of the server, and the checks of their requests."""
 
     def __init__(
         self,
@@ -45,9 +42,9 @@ class AccessControl:
 
         ``find_keys`` returns the positions of the keys in a request, and ``find_prefixes`` the prefixes of its indexes.
         """
+        super().__init__(find_keys, database_count, find_prefixes)
         self._settings = settings
         self.catalog = Catalog(read_records, settings.compat_mode)
-        self._checker = Checker(find_keys, database_count, find_prefixes)
         self.log = AccessLog()
         self.default = self.unrestricted_user(DEFAULT_NAME)
         self.superuser = self.unrestricted_user(b"(superuser)")
@@ -60,7 +57,7 @@ class AccessControl:
 
     def unrestricted_user(self, name: bytes) -> User:
         """Create a user that may do everything, without adding it to the users of the server."""
-        user = User.create(name, self.catalog)
+        user = User(name, self.catalog)
         for rule in _ALL_POWERFUL:
             user.apply(rule)
         return user
@@ -95,7 +92,7 @@ class AccessControl:
 
     def new_user(self, name: bytes) -> User:
         """Create a user without adding it to the users of the server."""
-        return User.create(name, self.catalog, all_channels=self._all_channels_by_default())
+        return User(name, self.catalog, all_channels=self._all_channels_by_default())
 
     def add(self, user: User) -> None:
         """Add a new user; if the name exists, give that user the rules of the new one."""
@@ -150,15 +147,3 @@ class AccessControl:
         staged.apply(b"resetpass")
         staged.apply(b">" + password if password else b"nopass")
         return staged
-
-    def check(self, user: User, row: Command, argv: list[bytes], database: int = 0) -> Denial | None:
-        """Return why ``user`` may not run ``argv`` in the selected database, or None if it may."""
-        return self._checker.check(user, row, argv, database)
-
-    def may_use_prefixes(self, user: User, row: Command, argv: list[bytes], prefixes: list[bytes], needed: int) -> bool:
-        """Return whether ``user`` may run ``argv`` in database 0, and also access all keys with these prefixes."""
-        return self._checker.may_use_prefixes(user, row, argv, prefixes, needed)
-
-    def may_read_all_keys(self, user: User, row: Command, argv: list[bytes], database: int = 0) -> bool:
-        """Return whether ``user`` may run ``argv`` and also read any key, as SORT needs for BY and GET."""
-        return self._checker.may_use_all_keys(user, row, argv, READ, database)

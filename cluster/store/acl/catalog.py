@@ -9,6 +9,8 @@ The table is read on first use. A server without restricted users never reads it
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import reduce
+from operator import or_
 from typing import Any, Final
 
 import attrs
@@ -134,17 +136,10 @@ class Catalog:
             name.encode(): Category(
                 name=name.encode(),
                 members=sum(row.bit for row in rows),
-                reach=_union(row.reach for row in rows),
+                reach=reduce(or_, [row.reach for row in rows], NO_COMMANDS),
                 names=tuple(row.name for row in rows),
             )
             for name, rows in found.items()
         }
         self._by_name = {row.name: row for command in commands for row in (command, *command.subcommands)}
         self._commands = tuple(commands)
-
-
-def _union(masks: Any) -> int:
-    union = 0
-    for mask in masks:
-        union |= mask
-    return union

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, final
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
@@ -144,7 +144,6 @@ def every_key(_row: Command, _argv: list[bytes]) -> list[NeededPrefix]:
 _NEEDED: Final = {"access": READ, "insert": WRITE, "delete": WRITE, "update": WRITE}
 
 
-@final
 class Checker:
     """The permission check."""
 
@@ -153,7 +152,7 @@ class Checker:
         self._find_keys = find_keys
         self._find_prefixes = find_prefixes
 
-    def check(self, user: User, row: Command, argv: list[bytes], database: int) -> Denial | None:
+    def check(self, user: User, row: Command, argv: list[bytes], database: int = 0) -> Denial | None:
         """Return why ``user`` may not run ``argv`` in the selected database, or None if it may."""
         if user.is_unrestricted:
             return None
@@ -170,10 +169,10 @@ class Checker:
         name = user.name if user.root.catalog.compat_mode.acl_errors_name_user else None
         return Denial(worst[0], row.name, worst[1], name, worst[0] is Reason.KEY and "@search" in row.acl_categories)
 
-    def may_use_all_keys(self, user: User, row: Command, argv: list[bytes], needed: int, database: int) -> bool:
-        """Return whether ``user`` may run ``argv`` and also access any key with the ``needed`` permission."""
+    def may_read_all_keys(self, user: User, row: Command, argv: list[bytes], database: int) -> bool:
+        """Return whether ``user`` may run ``argv`` and also read any key, as SORT needs for BY and GET."""
         return user.is_unrestricted or any(
-            (selector.all_keys or selector.key_patterns.get(b"*", 0) & needed == needed)
+            (selector.all_keys or selector.key_patterns.get(b"*", 0) & READ != 0)
             and self._refusal(selector, row, argv, database) is None
             for selector in user.selectors
         )

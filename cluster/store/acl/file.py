@@ -25,17 +25,12 @@ _SPLIT_OR_TRIMMED: Final = re.compile(rb"[ \r\n]|\t\Z")
 
 def users_text(users: Iterable[User]) -> bytes:
     """Return the text that ACL SAVE writes, if the users pass ``check_saveable``."""
-    return b"".join(_saved_line(user) + b"\n" for user in users)
+    return b"".join(b"user %b %b\n" % (user.name, saved_rules(user)) for user in users)
 
 
 def user_line(user: User) -> bytes:
     """Return a user as a line of ACL LIST."""
     return b"user %b %b" % (user.name, describe_user(user))
-
-
-def _saved_line(user: User) -> bytes:
-    """Return a user as a line of the ACL file."""
-    return b"user %b %b" % (user.name, saved_rules(user))
 
 
 def check_saveable(user: User) -> None:

@@ -27,12 +27,13 @@ _DESCRIBED_SELECTOR: Final = re.compile(
 class User:
     """One user. ``selectors[0]`` is the root selector, which rules outside of parentheses change."""
 
-    def __init__(self, name: bytes, selectors: list[Selector], *, sanitizes_payload: bool | None = None) -> None:
+    def __init__(self, name: bytes, catalog: Catalog, *, all_channels: bool = False) -> None:
+        """Create a user that may do nothing, except use all channels if ``all_channels`` is set."""
         self.name = name
-        self.selectors = selectors
+        self.selectors = [Selector(catalog, all_channels=all_channels)]
         self.enabled = False
         self.nopass = False
-        self.sanitizes_payload = sanitizes_payload
+        self.sanitizes_payload: bool | None = catalog.compat_mode.acl_sanitizes_at_first or None
         """True after ``sanitize-payload``, False after ``skip-sanitize-payload``, None before either."""
         self.passwords: dict[bytes, None] = {}
         """The hashed passwords in the order in which they were added."""
@@ -43,15 +44,6 @@ class User:
         """True when a selector other than the root does so. Such a selector never changes."""
         self.description: list[list[bytes]] | None = None
         """The rules as cluster.store.acl.describe lists them; None after they changed."""
-
-    @staticmethod
-    def create(name: bytes, catalog: Catalog, *, all_channels: bool = False) -> User:
-        """Create a user that may do nothing, except use all channels if ``all_channels`` is set."""
-        return User(
-            name,
-            [Selector(catalog, all_channels=all_channels)],
-            sanitizes_payload=catalog.compat_mode.acl_sanitizes_at_first or None,
-        )
 
     @property
     def root(self) -> Selector:
@@ -68,7 +60,7 @@ class User:
 
     def copy(self) -> User:
         """Return a separate user with the same name and rules, to try changes on."""
-        twin = User(self.name, [])
+        twin = User(self.name, self.root.catalog)
         twin.take_over(self)
         return twin
 

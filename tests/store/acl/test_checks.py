@@ -126,7 +126,7 @@ def test_sort_may_read_everything_or_use_no_patterns(rules: str, may: bool) -> N
     acl.add(acl.with_rules(b"someone", rules.encode().split()))
     user = acl.find(b"someone")
     assert user is not None
-    assert acl.may_read_all_keys(user, ROWS["sort"], [b"SORT", b"a", b"BY", b"x*"]) == may
+    assert acl.may_read_all_keys(user, ROWS["sort"], [b"SORT", b"a", b"BY", b"x*"], 0) == may
 
 
 def test_a_later_rule_applies_to_a_request_that_was_allowed() -> None:

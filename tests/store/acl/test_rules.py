@@ -21,7 +21,7 @@ CATALOG = Catalog(read_records, COMPAT_MODES[REDIS_7_0])
 
 
 def user_of(text: str, *, channels: str = "resetchannels") -> User:
-    user = User.create(b"someone", CATALOG, all_channels=channels == "allchannels")
+    user = User(b"someone", CATALOG, all_channels=channels == "allchannels")
     for rule in merge_selectors(text.encode().split()):
         user.apply(rule, all_channels_by_default=channels == "allchannels")
     return user
@@ -109,7 +109,7 @@ def test_passwords_are_kept_as_hashes() -> None:
     ],
 )
 def test_what_makes_no_sense(rules: str, reason: str) -> None:
-    user = User.create(b"someone", CATALOG)
+    user = User(b"someone", CATALOG)
     *before, last = rules.split()
     for rule in before:
         user.apply(rule.encode())
@@ -125,7 +125,7 @@ def test_what_makes_no_sense(rules: str, reason: str) -> None:
 @pytest.mark.parametrize("rule", [b"~sp ace", b"~nul\0", b"&sp\tace", b"%R~\n"])
 def test_patterns_that_could_not_be_written_to_a_file(rule: bytes) -> None:
     with pytest.raises(RuleError, match=errors.SYNTAX):
-        User.create(b"someone", CATALOG).apply(rule)
+        User(b"someone", CATALOG).apply(rule)
 
 
 def test_channels_of_new_users_are_as_the_setting_has_them() -> None:
@@ -156,7 +156,7 @@ def test_an_open_parenthesis_is_named() -> None:
 @pytest.mark.slow
 @given(st.lists(user_rules, max_size=8))
 def test_a_description_leads_back_to_the_same_user(rules: list[bytes]) -> None:
-    user = User.create(b"someone", CATALOG)
+    user = User(b"someone", CATALOG)
     try:
         for rule in merge_selectors(rules):
             user.apply(rule)
@@ -164,7 +164,7 @@ def test_a_description_leads_back_to_the_same_user(rules: list[bytes]) -> None:
         return
     if any(selector.key_patterns.get(b"*") == READ_AND_WRITE for selector in user.selectors):
         return  # As in Redis, it is shown as ~*, which is read as `allkeys`. No other pattern may follow that.
-    again = User.create(b"someone", CATALOG)
+    again = User(b"someone", CATALOG)
     for rule in merge_selectors(describe_user(user).split(b" ")):
         again.apply(rule)
 
@@ -184,7 +184,7 @@ def test_a_description_leads_back_to_the_same_user(rules: list[bytes]) -> None:
     )
 )
 def test_any_bytes_are_a_rule_or_are_refused(words: list[bytes]) -> None:
-    user = User.create(b"someone", CATALOG)
+    user = User(b"someone", CATALOG)
     try:
         rules = merge_selectors(words)
     except DefinitionError:
