@@ -1,6 +1,6 @@
 """The functions that encode values for an RDB file, by the class of the value.
 
-``FACTORIES`` in rdb_values does the opposite.
+``DECODERS`` in rdb_values does the opposite.
 """
 
 from __future__ import annotations

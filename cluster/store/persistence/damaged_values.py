@@ -1,7 +1,7 @@
 """Repairs internally corrupt values, which Redis loads unchecked and fails on only when a command reads them.
 
-:func:`read_damaged` reads a value again that the strict reader (rdb_values) has refused. It keeps what Redis would find
-first, drops what cannot be read, and names each repair for the log (``Cursor.repairs``).
+``REPAIRERS`` read a value again that the strict reader (rdb_values) has refused, and return the same decoded forms.
+They keep what Redis would find first, drop what cannot be read, and name each repair for the log (``Cursor.repairs``).
 
 The results are as consistent as those of the strict reader. Damage that Redis refuses is refused here with the same
 text. If ``Cursor.accepts_damage`` is False, this includes damage that only Redis's deep checks find.
@@ -24,7 +24,7 @@ from cluster.store.keyspace.streams import StreamValue
 from cluster.store.persistence import intset, listpack, stream_layout, ziplist
 from cluster.store.persistence.rdb_cursor import Cursor, parse_double
 from cluster.store.persistence.rdb_format import RdbType
-from cluster.store.persistence.rdb_values import DECODERS, EmptyValue, ValueKind, read_list_nodes, readable_entries
+from cluster.store.persistence.rdb_values import EmptyValue, read_list_nodes, readable_entries
 from cluster.store.persistence.stream_extent import STREAM_VERSIONS
 
 DUPLICATES: Final = "listpack with dup elements; the first one is kept"
@@ -38,13 +38,6 @@ LOST_STREAM_ENTRIES: Final = "damaged stream node; the unreadable entries are lo
 _NODE_BYTES: Final = 4096
 _NODE_ENTRIES: Final = 100
 """Redis's default limits for the nodes of a stream."""
-
-
-def read_damaged(code: int, cursor: Cursor) -> tuple[ValueKind, Any]:
-    """Read a value of type ``code`` as decoded data, like :func:`rdb_values.read_decoded`."""
-    kind = DECODERS[code][0]
-    assert kind is not None
-    return kind, _READERS[code](cursor)
 
 
 # Lists and sets -------------------------------------------------------------------------------------------------
@@ -200,16 +193,16 @@ def _entries_from_end(
     return entries[::-1]
 
 
-_READERS: Final[dict[int, Callable[[Cursor], Any]]] = {
-    int(RdbType.HASH): _read_hash,
-    int(RdbType.SET_INTSET): _read_intset,
-    int(RdbType.ZSET_ZIPLIST): _read_zset_ziplist,
-    int(RdbType.HASH_LISTPACK): _read_hash_listpack,
-    int(RdbType.ZSET_LISTPACK): _read_zset_listpack,
-    int(RdbType.LIST_QUICKLIST_2): _read_list,
-    int(RdbType.SET_LISTPACK): _read_set,
+REPAIRERS: Final[dict[int, Callable[[Cursor], Any]]] = {
+    RdbType.HASH: _read_hash,
+    RdbType.SET_INTSET: _read_intset,
+    RdbType.ZSET_ZIPLIST: _read_zset_ziplist,
+    RdbType.HASH_LISTPACK: _read_hash_listpack,
+    RdbType.ZSET_LISTPACK: _read_zset_listpack,
+    RdbType.LIST_QUICKLIST_2: _read_list,
+    RdbType.SET_LISTPACK: _read_set,
     **{
-        int(code): partial(stream_layout.read_stream, version, read_nodes=_read_nodes)
+        code: partial(stream_layout.read_stream, version, read_nodes=_read_nodes)
         for code, version in STREAM_VERSIONS.items()
     },
 }

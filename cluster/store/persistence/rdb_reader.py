@@ -53,7 +53,7 @@ from cluster.store.persistence.rdb_format import (
     rdb_error,
 )
 from cluster.store.persistence.rdb_imports import ImportPending, check_aux, check_key
-from cluster.store.persistence.rdb_values import DEFAULTS, EmptyValue, Reader, read_rest_of_value
+from cluster.store.persistence.rdb_values import DECODERS, DEFAULTS, EmptyValue, Reader
 from cluster.store.persistence.stream_extent import STREAM_VERSIONS, skip_stream
 from cluster.store.persistence.value_reader import is_value_type, read_value
 
@@ -352,7 +352,8 @@ class RdbParser:
             if read_rest is None:
                 value = read_value(code, cursor, self.sink.settings, self._templates)
             else:
-                value = read_rest_of_value(code, read_rest, cursor, self.sink.settings)
+                _read, build = DECODERS[code]
+                value = build(read_rest(cursor), self.sink.settings)
         except ShortRead as short:
             self._is_retry = True
             if short.read_rest is not None:

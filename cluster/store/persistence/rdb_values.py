@@ -1,8 +1,7 @@
 """Reads the values in an RDB file: from their many layouts to decoded data, and then to the keyspace's classes.
 
-``DECODERS`` maps a type code to a kind of value and the function that reads it. ``FACTORIES`` maps a kind to the
-function that makes the keyspace's value from decoded data. As in Redis, the settings of the loading server decide on
-the encoding.
+``DECODERS`` maps a type code to the function that reads decoded data, and to the function that makes the keyspace's
+value from it. As in Redis, the settings of the loading server decide on the encoding.
 
 The decoded forms are:
 
@@ -24,7 +23,6 @@ nodes of a list are repaired here, one at a time, and not by reading the value a
 
 from __future__ import annotations
 
-import enum
 import math
 from array import array
 from collections.abc import Callable, Iterator
@@ -47,19 +45,6 @@ from cluster.store.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead, 
 from cluster.store.persistence.rdb_format import RdbType, module_type_name
 from cluster.store.persistence.stream_extent import STREAM_VERSIONS
 from cluster.store.persistence.stream_layout import read_stream
-
-
-class ValueKind(enum.Enum):
-    """The data types with the names that TYPE returns."""
-
-    STRING = "string"
-    LIST = "list"
-    SET = "set"
-    HASH = "hash"
-    ZSET = "zset"
-    STREAM = "stream"
-    ADDED = "added"
-    """One of added_types.py, which has the name."""
 
 
 class EmptyValue(Exception):
@@ -441,31 +426,6 @@ def _refuse_module(cursor: Cursor) -> Any:
     raise cursor.error(f"The RDB file contains module data I can't load: no matching module type '{name}'")
 
 
-Reader = Callable[[Cursor], Any]
-
-DECODERS: Final[dict[int, tuple[ValueKind | None, Reader]]] = {
-    int(RdbType.STRING): (ValueKind.STRING, Cursor.string),
-    int(RdbType.LIST): (ValueKind.LIST, _read_list),
-    int(RdbType.SET): (ValueKind.SET, _read_set),
-    int(RdbType.ZSET): (ValueKind.ZSET, _read_zset),
-    int(RdbType.HASH): (ValueKind.HASH, _read_hash),
-    int(RdbType.ZSET_2): (ValueKind.ZSET, _read_zset_2),
-    int(RdbType.MODULE): (None, _refuse_module),
-    int(RdbType.MODULE_2): (ValueKind.ADDED, read_added),
-    int(RdbType.HASH_ZIPMAP): (ValueKind.HASH, _read_hash_zipmap),
-    int(RdbType.LIST_ZIPLIST): (ValueKind.LIST, _read_list_ziplist),
-    int(RdbType.SET_INTSET): (ValueKind.SET, _read_set_intset),
-    int(RdbType.ZSET_ZIPLIST): (ValueKind.ZSET, _read_zset_ziplist),
-    int(RdbType.HASH_ZIPLIST): (ValueKind.HASH, _read_hash_ziplist),
-    int(RdbType.LIST_QUICKLIST): (ValueKind.LIST, _read_quicklist),
-    int(RdbType.HASH_LISTPACK): (ValueKind.HASH, _read_hash_listpack),
-    int(RdbType.ZSET_LISTPACK): (ValueKind.ZSET, _read_zset_listpack),
-    int(RdbType.LIST_QUICKLIST_2): (ValueKind.LIST, _read_quicklist_2),
-    int(RdbType.SET_LISTPACK): (ValueKind.SET, _read_set_listpack),
-    **{int(code): (ValueKind.STREAM, partial(read_stream, version)) for code, version in STREAM_VERSIONS.items()},
-}
-
-
 def list_of(decoded: ListValue | list[bytes], settings: Settings) -> ListValue:
     """Return a new list as it is stored, in the encoding that its size requires."""
     value = decoded if isinstance(decoded, ListValue) else ListValue.of(decoded)
@@ -482,41 +442,37 @@ def _set_of(members: list[bytes] | array[int] | MemberTable[None], settings: Set
     return value
 
 
+def _zset_of_listpack(scores: dict[bytes, float] | RankedTable, settings: Settings) -> SortedSetValue:
+    return SortedSetValue.of(scores, settings, is_listpack=True)
+
+
+def _unchanged(value: Any, _settings: Settings) -> Any:
+    return value
+
+
+Reader = Callable[[Cursor], Any]
 Factory = Callable[[Any, Settings], Any]
-FACTORIES: Final[dict[ValueKind, Factory]] = {
-    ValueKind.STRING: lambda text, settings: text,
-    ValueKind.LIST: list_of,
-    ValueKind.SET: _set_of,
-    ValueKind.HASH: HashValue.of,
-    ValueKind.ZSET: SortedSetValue.of,
-    ValueKind.STREAM: lambda stream, settings: stream,
-    ValueKind.ADDED: lambda value, settings: value,
+
+DECODERS: Final[dict[int, tuple[Reader, Factory]]] = {
+    RdbType.STRING: (Cursor.string, _unchanged),
+    RdbType.LIST: (_read_list, list_of),
+    RdbType.SET: (_read_set, _set_of),
+    RdbType.ZSET: (_read_zset, SortedSetValue.of),
+    RdbType.HASH: (_read_hash, HashValue.of),
+    RdbType.ZSET_2: (_read_zset_2, SortedSetValue.of),
+    RdbType.MODULE: (_refuse_module, _unchanged),
+    RdbType.MODULE_2: (read_added, _unchanged),
+    RdbType.HASH_ZIPMAP: (_read_hash_zipmap, HashValue.of),
+    RdbType.LIST_ZIPLIST: (_read_list_ziplist, list_of),
+    RdbType.SET_INTSET: (_read_set_intset, _set_of),
+    RdbType.ZSET_ZIPLIST: (_read_zset_ziplist, _zset_of_listpack),
+    RdbType.HASH_ZIPLIST: (_read_hash_ziplist, HashValue.of),
+    RdbType.LIST_QUICKLIST: (_read_quicklist, list_of),
+    RdbType.HASH_LISTPACK: (_read_hash_listpack, HashValue.of),
+    RdbType.ZSET_LISTPACK: (_read_zset_listpack, _zset_of_listpack),
+    RdbType.LIST_QUICKLIST_2: (_read_quicklist_2, list_of),
+    RdbType.SET_LISTPACK: (_read_set_listpack, _set_of),
+    **{code: (partial(read_stream, version), _unchanged) for code, version in STREAM_VERSIONS.items()},
 }
-_SCORES_IN_LISTPACK: Final = frozenset({int(RdbType.ZSET_ZIPLIST), int(RdbType.ZSET_LISTPACK)})
 DEFAULTS: Final = Settings()
 """The settings of a server with the default encodings."""
-
-
-def read_decoded(code: int, cursor: Cursor) -> tuple[ValueKind, Any]:
-    """Read the value of type ``code`` at the cursor as decoded data."""
-    decoder = DECODERS.get(code)
-    if decoder is None:
-        raise cursor.error(f"Unknown RDB encoding type {code}")
-    kind, read = decoder
-    decoded = read(cursor)
-    assert kind is not None  # Only the old format of modules has no kind, and its reader always raises an error.
-    return kind, decoded
-
-
-def read_rest_of_value(code: int, read_rest: Reader, cursor: Cursor, settings: Settings) -> Any:
-    """Finish a value of type ``code`` with the function from a ShortRead, and return it as the keyspace stores it."""
-    kind = DECODERS[code][0]
-    assert kind is not None
-    return value_of(code, kind, read_rest(cursor), settings)
-
-
-def value_of(code: int, kind: ValueKind, decoded: Any, settings: Settings) -> Any:
-    """Create the keyspace's value from decoded data that was read as type ``code``."""
-    if code in _SCORES_IN_LISTPACK:
-        return SortedSetValue.of(decoded, settings, is_listpack=True)
-    return FACTORIES[kind](decoded, settings)

@@ -7,7 +7,8 @@ from typing import Any, Final
 
 from cluster.base.errors import DeepDamage, RdbError
 from cluster.base.settings import Settings
-from cluster.store.persistence.damaged_values import read_damaged
+from cluster.store.keyspace.hashes import HashValue
+from cluster.store.persistence.damaged_values import REPAIRERS
 from cluster.store.persistence.expiring_hash_layout import READERS, read_expiring_hash
 from cluster.store.persistence.hash_templates import TEMPLATE_TYPES, Templates, read_fields
 from cluster.store.persistence.rdb_cursor import Cursor
@@ -18,7 +19,7 @@ from cluster.store.persistence.rdb_format import (
     VALKEY_VERSIONS,
     RdbType,
 )
-from cluster.store.persistence.rdb_values import DECODERS, DEFAULTS, ValueKind, read_decoded, value_of
+from cluster.store.persistence.rdb_values import DECODERS, DEFAULTS
 
 _ONLY_IN_VERSIONS: Final[dict[int, Container[int]]] = {
     RdbType.VALKEY_HASH_2: VALKEY_VERSIONS,
@@ -38,7 +39,7 @@ def is_value_type(code: int, version: int) -> bool:
 
 
 def read_value(code: int, cursor: Cursor, settings: Settings = DEFAULTS, templates: Templates | None = None) -> Any:
-    """Read the value of type ``code`` at the cursor as the keyspace stores it.
+    """Read the value at the cursor as the keyspace stores it. ``code`` has passed :func:`is_value_type`.
 
     ``settings`` decide on its encoding. ``templates`` are those of the file. ``cursor.repairs`` names the repairs.
     """
@@ -48,13 +49,14 @@ def read_value(code: int, cursor: Cursor, settings: Settings = DEFAULTS, templat
     if code in READERS:
         return read_expiring_hash(code, cursor, settings)
     if code in TEMPLATE_TYPES:
-        return value_of(code, ValueKind.HASH, read_fields(code, cursor, templates or {}), settings)
+        return HashValue.of(read_fields(code, cursor, templates or {}), settings)
+    read, build = DECODERS[code]
     try:
-        kind, decoded = read_decoded(code, cursor)
+        decoded = read(cursor)
     except RdbError as refusal:
         if not isinstance(refusal.__cause__, DeepDamage):
             raise
         cursor.position = position
         cursor.repairs = None
-        kind, decoded = read_damaged(code, cursor)
-    return value_of(code, kind, decoded, settings)
+        decoded = REPAIRERS[code](cursor)
+    return build(decoded, settings)

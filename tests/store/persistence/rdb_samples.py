@@ -6,6 +6,7 @@ from array import array
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
+from unittest import mock
 
 from hypothesis import strategies as st
 
@@ -14,10 +15,11 @@ from cluster.base.native.members import RankedTable
 from cluster.base.settings import Settings
 from cluster.store.keyspace.lists import ListValue
 from cluster.store.keyspace.sorted_sets import SortedSetValue
-from cluster.store.persistence import rdb_values
 from cluster.store.persistence.collection_types import ENCODERS
 from cluster.store.persistence.crc64 import crc64
+from cluster.store.persistence.rdb_cursor import Cursor
 from cluster.store.persistence.rdb_reader import LoadPolicy, Progress, RdbParser, RdbSink
+from cluster.store.persistence.rdb_values import DECODERS
 from cluster.store.persistence.rdb_writer import RdbWriter
 
 Entry = tuple[int, bytes, Any, int | None, int | None, int | None]
@@ -108,14 +110,15 @@ def written(entries: list[Entry], *, compress: bool = True, checksum: bool = Tru
 @contextmanager
 def every_kind_loadable() -> Iterator[None]:
     """Load all data types as the decoded data from their layouts."""
-    before = dict(rdb_values.FACTORIES)
-    for kind in rdb_values.ValueKind:
-        rdb_values.FACTORIES[kind] = lambda plain, settings: plain
-    try:
+    unbuilt = {code: (read, lambda plain, settings: plain) for code, (read, _build) in DECODERS.items()}
+    with mock.patch.dict(DECODERS, unbuilt):
         yield
-    finally:
-        rdb_values.FACTORIES.clear()
-        rdb_values.FACTORIES.update(before)
+
+
+def read_decoded(code: int, cursor: Cursor) -> Any:
+    """Read a value as the decoded data of its layout."""
+    read, _build = DECODERS[code]
+    return read(cursor)
 
 
 integer_texts = st.integers(-(2**65), 2**65).map(lambda number: b"%d" % number)

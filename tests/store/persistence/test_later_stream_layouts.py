@@ -14,7 +14,7 @@ from cluster.store.keyspace.streams import StreamValue
 from cluster.store.persistence import stream_layout
 from cluster.store.persistence.rdb_cursor import Cursor
 from cluster.store.persistence.rdb_format import RdbType
-from cluster.store.persistence.rdb_values import read_decoded
+from tests.store.persistence.rdb_samples import read_decoded
 
 NO_ENTRIES = bytes(9)
 NO_PRODUCERS = b"@d@d\x00\x00\x00"
@@ -26,7 +26,7 @@ ONE_GROUP = b"\x01\x01g\x02\x01\x02\x02" + FIRST + bytes(8) + b"\x07" + SECOND +
 def read(code: int, data: bytes) -> StreamValue:
     """Read a stream, write it, and read it again."""
     cursor = Cursor(data)
-    stream = read_decoded(code, cursor)[1]
+    stream = read_decoded(code, cursor)
     assert (cursor.position, cursor.repairs) == (len(data), None)
     written_code, pieces = stream_layout.stream_layout(stream, 0)
     assert written_code == RdbType.STREAM_LISTPACKS_2

@@ -18,12 +18,11 @@ from cluster.store.persistence import intset, rdb_layouts
 from cluster.store.persistence.rdb_cursor import Cursor
 from cluster.store.persistence.rdb_format import RdbType
 from cluster.store.persistence.rdb_layouts import Layout, hash_layout
-from cluster.store.persistence.rdb_values import read_decoded
 from cluster.store.persistence.rdb_writer import NO_LIMIT, string_pieces
 from cluster.store.persistence.stream_layout import node_listpack, stream_layout
 from tests.store.persistence.compact_samples import intset_of
 from tests.store.persistence.kernel import given
-from tests.store.persistence.rdb_samples import integer_texts, shown
+from tests.store.persistence.rdb_samples import integer_texts, read_decoded, shown
 from tests.support.costs import counted_calls
 from tests.support.streams import described, group_of, stream_of
 
@@ -44,7 +43,7 @@ def read(layout: Layout) -> tuple[int, Any]:
     code, pieces = layout
     data = b"".join(pieces)
     cursor = Cursor(data)
-    _kind, plain = read_decoded(code, cursor)
+    plain = read_decoded(code, cursor)
     assert cursor.position == len(data)
     return code, shown(plain)
 

@@ -20,9 +20,17 @@ from cluster.store.keyspace.streams import StreamValue
 from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.store.persistence.rdb_format import RdbType
 from cluster.store.persistence.rdb_reader import LoadPolicy
-from cluster.store.persistence.rdb_values import EmptyValue, ValueKind, read_decoded
+from cluster.store.persistence.rdb_values import DECODERS, EmptyValue
 from tests.store.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
-from tests.store.persistence.rdb_samples import every_kind_loadable, mutations, parse, parse_error, rdb, shown
+from tests.store.persistence.rdb_samples import (
+    every_kind_loadable,
+    mutations,
+    parse,
+    parse_error,
+    rdb,
+    read_decoded,
+    shown,
+)
 from tests.store.persistence.test_expiring_hash_layout import SOUND as EXPIRING_HASHES
 from tests.store.persistence.test_hash_templates import LAYOUTS as HASHES_WITH_TEMPLATES
 from tests.support.streams import described, pair
@@ -121,14 +129,13 @@ def empty_stream(version: int) -> dict[str, Any]:
 
 
 NUMBERS_2 = (9, 0, 5, 1, 5, 2, 4)
-SAMPLES: list[tuple[RdbType, bytes, ValueKind, Any]] = [
-    (RdbType.STRING, strings(b"text"), ValueKind.STRING, b"text"),
-    (RdbType.LIST, b"\x03" + strings(b"a", b"1", b"a"), ValueKind.LIST, [b"a", b"1", b"a"]),
-    (RdbType.LIST_ZIPLIST, stored(ziplist([b"a", 1])), ValueKind.LIST, [b"a", b"1"]),
+SAMPLES: list[tuple[RdbType, bytes, Any]] = [
+    (RdbType.STRING, strings(b"text"), b"text"),
+    (RdbType.LIST, b"\x03" + strings(b"a", b"1", b"a"), [b"a", b"1", b"a"]),
+    (RdbType.LIST_ZIPLIST, stored(ziplist([b"a", 1])), [b"a", b"1"]),
     (
         RdbType.LIST_QUICKLIST,
         b"\x03" + stored(ziplist([b"a", 1])) + stored(ziplist([])) + stored(ziplist([70000])),
-        ValueKind.LIST,
         [b"a", b"1", b"70000"],
     ),
     (
@@ -139,16 +146,15 @@ SAMPLES: list[tuple[RdbType, bytes, ValueKind, Any]] = [
         + strings(b"big")
         + b"\x02"
         + stored(encode_listpack([])),
-        ValueKind.LIST,
         [b"a", b"1", b"big"],
     ),
-    (RdbType.SET, b"\x02" + strings(b"a", b"7"), ValueKind.SET, [b"a", b"7"]),
-    (RdbType.SET_INTSET, stored(intset_of([-3, 40000])), ValueKind.SET, [b"-3", b"40000"]),
-    (RdbType.SET_LISTPACK, stored(encode_listpack([b"a", b"7"])), ValueKind.SET, [b"a", b"7"]),
-    (RdbType.HASH, b"\x02" + strings(b"f", b"1", b"g", b"f"), ValueKind.HASH, {b"f": b"1", b"g": b"f"}),
-    (RdbType.HASH_ZIPMAP, stored(zipmap([(b"f", b"1")], 3)), ValueKind.HASH, {b"f": b"1"}),
-    (RdbType.HASH_ZIPLIST, stored(ziplist([b"f", 1])), ValueKind.HASH, {b"f": b"1"}),
-    (RdbType.HASH_LISTPACK, stored(encode_listpack([b"f", b"1"])), ValueKind.HASH, {b"f": b"1"}),
+    (RdbType.SET, b"\x02" + strings(b"a", b"7"), [b"a", b"7"]),
+    (RdbType.SET_INTSET, stored(intset_of([-3, 40000])), [b"-3", b"40000"]),
+    (RdbType.SET_LISTPACK, stored(encode_listpack([b"a", b"7"])), [b"a", b"7"]),
+    (RdbType.HASH, b"\x02" + strings(b"f", b"1", b"g", b"f"), {b"f": b"1", b"g": b"f"}),
+    (RdbType.HASH_ZIPMAP, stored(zipmap([(b"f", b"1")], 3)), {b"f": b"1"}),
+    (RdbType.HASH_ZIPLIST, stored(ziplist([b"f", 1])), {b"f": b"1"}),
+    (RdbType.HASH_LISTPACK, stored(encode_listpack([b"f", b"1"])), {b"f": b"1"}),
     (
         RdbType.ZSET,
         b"\x04"
@@ -160,29 +166,26 @@ SAMPLES: list[tuple[RdbType, bytes, ValueKind, Any]] = [
         + b"\xff"
         + strings(b"d")
         + b"\x041e22",
-        ValueKind.ZSET,
         {b"a": 1.5, b"b": math.inf, b"c": -math.inf, b"d": 1e22},
     ),
     (
         RdbType.ZSET_2,
         b"\x02" + strings(b"a") + double(1.5) + strings(b"b") + double(-math.inf),
-        ValueKind.ZSET,
         {b"a": 1.5, b"b": -math.inf},
     ),
-    (RdbType.ZSET_ZIPLIST, stored(ziplist([b"a", 1, b"b", b"2.5"])), ValueKind.ZSET, {b"a": 1.0, b"b": 2.5}),
+    (RdbType.ZSET_ZIPLIST, stored(ziplist([b"a", 1, b"b", b"2.5"])), {b"a": 1.0, b"b": 2.5}),
     (
         RdbType.ZSET_LISTPACK,
         stored(encode_listpack([b"a", b"1", b"b", b"inf"])),
-        ValueKind.ZSET,
         {b"a": 1.0, b"b": math.inf},
     ),
-    (RdbType.STREAM_LISTPACKS, stream(NODES, 3, 9, 0, groups=[group(1)]), ValueKind.STREAM, expected_stream(1)),
-    (RdbType.STREAM_LISTPACKS_2, stream(NODES, 3, *NUMBERS_2, groups=[group(2)]), ValueKind.STREAM, expected_stream(2)),
-    (RdbType.STREAM_LISTPACKS_3, stream(NODES, 3, *NUMBERS_2, groups=[group(3)]), ValueKind.STREAM, expected_stream(3)),
-    (RdbType.STREAM_LISTPACKS_4, stream_with_producers(group(3)), ValueKind.STREAM, expected_stream(3)),
-    (RdbType.STREAM_LISTPACKS_5, stream_with_producers(group(3) + b"\0"), ValueKind.STREAM, expected_stream(3)),
-    (RdbType.STREAM_LISTPACKS_2, stream([], 0, *NUMBERS_2), ValueKind.STREAM, empty_stream(2)),
-    (RdbType.STREAM_LISTPACKS, stream([], 0, 9, 0), ValueKind.STREAM, empty_stream(1)),
+    (RdbType.STREAM_LISTPACKS, stream(NODES, 3, 9, 0, groups=[group(1)]), expected_stream(1)),
+    (RdbType.STREAM_LISTPACKS_2, stream(NODES, 3, *NUMBERS_2, groups=[group(2)]), expected_stream(2)),
+    (RdbType.STREAM_LISTPACKS_3, stream(NODES, 3, *NUMBERS_2, groups=[group(3)]), expected_stream(3)),
+    (RdbType.STREAM_LISTPACKS_4, stream_with_producers(group(3)), expected_stream(3)),
+    (RdbType.STREAM_LISTPACKS_5, stream_with_producers(group(3) + b"\0"), expected_stream(3)),
+    (RdbType.STREAM_LISTPACKS_2, stream([], 0, *NUMBERS_2), empty_stream(2)),
+    (RdbType.STREAM_LISTPACKS, stream([], 0, 9, 0), empty_stream(1)),
 ]
 NAMES = [f"{code.name}-{number}" for number, (code, *_rest) in enumerate(SAMPLES)]
 
@@ -193,11 +196,11 @@ def loadable() -> Iterator[None]:
         yield
 
 
-@pytest.mark.parametrize(("code", "data", "value_kind", "expected"), SAMPLES, ids=NAMES)
-def test_layouts(code: RdbType, data: bytes, value_kind: ValueKind, expected: Any) -> None:
+@pytest.mark.parametrize(("code", "data", "expected"), SAMPLES, ids=NAMES)
+def test_layouts(code: RdbType, data: bytes, expected: Any) -> None:
     cursor = Cursor(data)
-    kind, plain = read_decoded(code, cursor)
-    assert (kind, described(plain) if isinstance(plain, StreamValue) else shown(plain)) == (value_kind, expected)
+    plain = read_decoded(code, cursor)
+    assert (described(plain) if isinstance(plain, StreamValue) else shown(plain)) == expected
     assert cursor.position == len(data)
 
 
@@ -207,19 +210,17 @@ def test_every_type_that_holds_data_has_a_sample() -> None:
     assert codes == set(RdbType) - {RdbType.MODULE, RdbType.MODULE_2}
 
 
-@pytest.mark.parametrize(("code", "data", "value_kind", "expected"), SAMPLES, ids=NAMES)
-def test_every_prefix_falls_short(code: RdbType, data: bytes, value_kind: ValueKind, expected: Any) -> None:
+@pytest.mark.parametrize(("code", "data", "expected"), SAMPLES, ids=NAMES)
+def test_every_prefix_falls_short(code: RdbType, data: bytes, expected: Any) -> None:
     for size in range(len(data)):
         with pytest.raises(ShortRead):
             read_decoded(code, Cursor(data[:size]))
 
 
-@pytest.mark.parametrize(("code", "data", "value_kind", "expected"), SAMPLES, ids=NAMES)
+@pytest.mark.parametrize(("code", "data", "expected"), SAMPLES, ids=NAMES)
 @given(choices=st.data())
 @pytest.mark.slow
-def test_mutations_load_or_raise(
-    code: RdbType, data: bytes, value_kind: ValueKind, expected: Any, choices: st.DataObject
-) -> None:
+def test_mutations_load_or_raise(code: RdbType, data: bytes, expected: Any, choices: st.DataObject) -> None:
     mutated = choices.draw(mutations(data))
     try:
         read_decoded(code, Cursor(mutated))
@@ -227,7 +228,7 @@ def test_mutations_load_or_raise(
         pass
 
 
-@given(st.sampled_from(list(RdbType)), st.binary(max_size=120))
+@given(st.sampled_from(list(DECODERS)), st.binary(max_size=120))
 def test_random_bytes_load_or_raise(code: RdbType, data: bytes) -> None:
     try:
         read_decoded(code, Cursor(data))
