@@ -24,7 +24,7 @@ from cluster.store.keyspace.streams import StreamValue
 from cluster.store.persistence import intset, listpack, stream_layout, ziplist
 from cluster.store.persistence.rdb_cursor import Cursor, parse_double
 from cluster.store.persistence.rdb_format import RdbType
-from cluster.store.persistence.rdb_values import EmptyValue, read_list_nodes, readable_entries
+from cluster.store.persistence.rdb_values import DAMAGED_HASH, EmptyValue, read_list_nodes, readable_entries
 from cluster.store.persistence.stream_extent import STREAM_VERSIONS
 
 DUPLICATES: Final = "listpack with dup elements; the first one is kept"
@@ -92,8 +92,7 @@ def _first_pairs(cursor: Cursor, entries: list[bytes], complaint: str) -> dict[b
 
 
 def _read_hash_listpack(cursor: Cursor) -> dict[bytes, bytes]:
-    complaint = "Hash listpack integrity check failed."
-    return _first_pairs(cursor, readable_entries(cursor, cursor.string(), complaint), complaint)
+    return _first_pairs(cursor, readable_entries(cursor, cursor.string(), DAMAGED_HASH), DAMAGED_HASH)
 
 
 def _read_zset_listpack(cursor: Cursor) -> dict[bytes, float]:
@@ -102,7 +101,7 @@ def _read_zset_listpack(cursor: Cursor) -> dict[bytes, float]:
 
 
 def _read_zset_ziplist(cursor: Cursor) -> dict[bytes, float]:
-    entries = ziplist.decode(cursor.string())
+    entries = list(ziplist.entries(cursor.string()))
     pairs = dict(zip(entries[::2], entries[1::2], strict=False))
     if len(pairs) * 2 != len(entries):
         raise cursor.error("Zset ziplist integrity check failed.")

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain, zip_longest
+from itertools import zip_longest
 from typing import Final
 
 from cluster.base.compat.families import Family
@@ -30,12 +30,11 @@ from cluster.store.persistence import listpack
 from cluster.store.persistence.rdb_cursor import Cursor
 from cluster.store.persistence.rdb_format import RdbType
 from cluster.store.persistence.rdb_layouts import Layout, hash_layout
-from cluster.store.persistence.rdb_values import EmptyValue
+from cluster.store.persistence.rdb_values import DAMAGED_HASH, EmptyValue
 from cluster.store.persistence.rdb_writer import string_pieces
 
 _TIME: Final = struct.Struct("<q")
 _REDIS_LATEST_MS: Final = 2**48 - 1
-_DAMAGED_LISTPACK: Final = "Hash listpack integrity check failed."
 
 _Fields = Iterator[tuple[bytes, bytes, int | None]]
 """Names, values and expiry times."""
@@ -59,7 +58,7 @@ def _read_redis_table(cursor: Cursor) -> _Fields:
 
 def _read_redis_listpack(cursor: Cursor) -> _Fields:
     cursor.milliseconds()
-    entries = chain.from_iterable(listpack.portions(cursor.string()))
+    entries = listpack.entries(cursor.string())
     previous = b""
     at_ms: int | None = None
     try:
@@ -70,7 +69,7 @@ def _read_redis_listpack(cursor: Cursor) -> _Fields:
                 raise RdbError("a field without a time")
             yield field, text, _redis_time(cursor, at_ms)
     except RdbError as damage:
-        raise cursor.error(_DAMAGED_LISTPACK) from damage
+        raise cursor.error(DAMAGED_HASH) from damage
 
 
 def _read_valkey_table(cursor: Cursor) -> _Fields:

@@ -34,6 +34,11 @@ def decode(data: bytes) -> list[bytes]:
     return parts[0] if len(parts) == 1 else list(chain.from_iterable(parts))
 
 
+def entries(data: bytes) -> Iterator[bytes]:
+    """Iterate over the entries of :func:`portions`."""
+    return chain.from_iterable(portions(data))
+
+
 def portions(data: bytes) -> Iterator[list[bytes]]:
     """Yield the entries in lists of up to PORTION; integers as text. Damage may raise an error after some of them."""
     size = len(data)
@@ -45,17 +50,17 @@ def portions(data: bytes) -> Iterator[list[bytes]]:
     position = HEADER.size
     given_out = 0
     while True:
-        entries, position = read_entries(data, position, PORTION)
-        given_out += len(entries)
+        portion, position = read_entries(data, position, PORTION)
+        given_out += len(portion)
         if data[position] == END:
             break
-        yield entries
+        yield portion
     if position != size - 1:
         raise DeepDamage("listpack: ends early")
     if count not in (COUNT_UNKNOWN, given_out):
         raise DeepDamage("listpack: wrong count")
-    if entries:
-        yield entries
+    if portion:
+        yield portion
 
 
 def repair(data: bytes, element_entries: int = 0) -> tuple[bytes, bool]:

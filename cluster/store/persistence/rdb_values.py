@@ -28,11 +28,12 @@ from array import array
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain, islice
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from cluster.base.errors import DeepDamage, RdbError
 from cluster.base.native.members import MEMBER_TABLE, MemberTable, RankedTable, ranked
 from cluster.base.native.snapshots import packed_nodes
+from cluster.base.resp.long_replies import batches
 from cluster.base.settings import Settings
 from cluster.store.keyspace.hashes import HashValue
 from cluster.store.keyspace.lists import ListValue
@@ -56,9 +57,11 @@ PLAIN_NODE: Final = 1
 
 LOST_ENTRIES: Final = "damaged listpack; the unreadable entries are lost"
 WRONG_LENGTHS: Final = "listpack with wrong lengths or a wrong count"
+DAMAGED_HASH: Final = "Hash listpack integrity check failed."
 _DAMAGED_LIST_NODE: Final = "Listpack integrity check failed."
 
-_Portions = Callable[[bytes], Iterator[list[bytes]]]
+_T = TypeVar("_T")
+_Entries = Callable[[bytes], Iterator[bytes]]
 _LIST_PORTION: Final = 256
 MANY: Final = 512
 """Collections with more elements are read directly into a table, without a list or dict of all elements. Loading a file
@@ -88,19 +91,19 @@ def _read_list(cursor: Cursor) -> ListValue:
     return elements
 
 
-def _unpacked(cursor: Cursor, blob: bytes, portions: _Portions, complaint: str) -> tuple[list[bytes], Iterator[bytes]]:
-    """Return the entries of a structure that is stored as a string: a list if they are few, else an iterator."""
-    entries = _entries(cursor, portions(blob), complaint)
+def _unpacked(cursor: Cursor, entries_of: _Entries, complaint: str) -> tuple[list[bytes], Iterator[bytes]]:
+    """Read the entries of a structure that is stored as a string: a list if they are few, else an iterator."""
+    entries = _checked(cursor, entries_of(cursor.string()), complaint)
     few = list(islice(entries, 2 * MANY + 1))
     if len(few) <= 2 * MANY:
         return few, iter(())
     return [], chain(few, entries)
 
 
-def _entries(cursor: Cursor, portions: Iterator[list[bytes]], complaint: str) -> Iterator[bytes]:
+def _checked(cursor: Cursor, items: Iterator[_T], complaint: str) -> Iterator[_T]:
+    """Pass on the items of a decoder, and replace its error by Redis's."""
     try:
-        for portion in portions:
-            yield from portion
+        yield from items
     except RdbError as damage:
         raise cursor.error(complaint) from damage
 
@@ -117,20 +120,12 @@ def readable_entries(cursor: Cursor, blob: bytes, complaint: str, element_entrie
         raise cursor.error(complaint) from damage
 
 
-def _append(elements: ListValue, cursor: Cursor, portions: _Portions, complaint: str) -> None:
-    """Append the entries of a structure that is stored as a string."""
-    _append_blob(elements, cursor.string(), cursor, portions, complaint)
-
-
-def _append_blob(elements: ListValue, blob: bytes, cursor: Cursor, portions: _Portions, complaint: str) -> None:
-    if portions is listpack.portions and (nodes := packed_nodes(blob)):
+def _append_listpack(elements: ListValue, blob: bytes, cursor: Cursor) -> None:
+    if nodes := packed_nodes(blob):
         elements.push_nodes(nodes)
         return
-    try:
-        for portion in portions(blob):
-            elements.push_right(portion)
-    except RdbError as damage:
-        raise cursor.error(complaint) from damage
+    for portion in _checked(cursor, listpack.portions(blob), _DAMAGED_LIST_NODE):
+        elements.push_right(portion)
 
 
 def _not_empty(elements: ListValue) -> ListValue:
@@ -139,17 +134,16 @@ def _not_empty(elements: ListValue) -> ListValue:
     return elements
 
 
-def _read_list_ziplist(cursor: Cursor) -> ListValue:
+def _read_ziplists(count: int, complaint: str, cursor: Cursor) -> ListValue:
     elements = ListValue()
-    _append(elements, cursor, ziplist.portions, "List ziplist integrity check failed.")
+    for _ in range(count):
+        for portion in batches(_checked(cursor, ziplist.entries(cursor.string()), complaint)):
+            elements.push_right(portion)
     return _not_empty(elements)
 
 
 def _read_quicklist(cursor: Cursor) -> ListValue:
-    elements = ListValue()
-    for _ in range(read_count(cursor)):
-        _append(elements, cursor, ziplist.portions, "Ziplist integrity check failed.")
-    return _not_empty(elements)
+    return _read_ziplists(cursor.length(), "Ziplist integrity check failed.", cursor)
 
 
 def _read_one_node(cursor: Cursor) -> ListValue | list[bytes]:
@@ -157,7 +151,7 @@ def _read_one_node(cursor: Cursor) -> ListValue | list[bytes]:
     blob = cursor.string()
     if len(blob) > _SHORT_BYTES:
         elements = ListValue()
-        _append_blob(elements, blob, cursor, listpack.portions, _DAMAGED_LIST_NODE)
+        _append_listpack(elements, blob, cursor)
         return elements
     try:
         few = listpack.decode(blob)
@@ -200,19 +194,13 @@ def _append_node(elements: ListValue, cursor: Cursor) -> None:
         return
     size = len(elements)
     try:
-        _append_blob(elements, blob, cursor, listpack.portions, _DAMAGED_LIST_NODE)
+        _append_listpack(elements, blob, cursor)
     except RdbError:
         elements.drop_right(len(elements) - size)
         elements.push_right(readable_entries(cursor, blob, _DAMAGED_LIST_NODE, 1))
 
 
 # Sets ---------------------------------------------------------------------------------------------------------
-
-
-def _distinct(members: list[bytes], cursor: Cursor) -> list[bytes]:
-    if len(set(members)) != len(members):
-        raise cursor.error("Duplicate set members detected")
-    return members
 
 
 def _check_claim(count: int, cursor: Cursor) -> None:
@@ -246,9 +234,12 @@ def _fill_table(table: MemberTable[Any], count: int, has_texts: bool, cursor: Cu
 
 def _read_set(cursor: Cursor) -> list[bytes] | MemberTable[None]:
     count = read_count(cursor)
-    if count <= SMALL_MEMBERS:
-        return _distinct([cursor.string() for _ in range(count)], cursor)
-    return _table(count, cursor, has_texts=False)
+    if count > SMALL_MEMBERS:
+        return _table(count, cursor, has_texts=False)
+    members = [cursor.string() for _ in range(count)]
+    if len(set(members)) != count:
+        raise cursor.error("Duplicate set members detected")
+    return members
 
 
 def _read_set_intset(cursor: Cursor) -> array[int]:
@@ -260,8 +251,7 @@ def _read_set_intset(cursor: Cursor) -> array[int]:
 
 
 def _read_set_listpack(cursor: Cursor) -> list[bytes] | MemberTable[None]:
-    blob = cursor.string()
-    members, many = _unpacked(cursor, blob, listpack.portions, "Set listpack integrity check failed.")
+    members, many = _unpacked(cursor, listpack.entries, "Set listpack integrity check failed.")
     if members:
         if len(set(members)) != len(members):
             raise cursor.error("Duplicate set members detected") from DeepDamage("members are not distinct")
@@ -293,10 +283,9 @@ def _read_hash(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
     return fields
 
 
-def _pairs(cursor: Cursor, portions: _Portions, complaint: str) -> dict[bytes, bytes] | MemberTable[bytes]:
+def _pairs(entries_of: _Entries, complaint: str, cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
     """Read a structure of alternating names and values, whose names must be distinct."""
-    blob = cursor.string()
-    entries, many = _unpacked(cursor, blob, portions, complaint)
+    entries, many = _unpacked(cursor, entries_of, complaint)
     if not entries and cursor.compact_hash_limit > MANY:  # A compact hash keeps the order of its fields.
         entries = list(many)
     pairs: dict[bytes, bytes] | MemberTable[bytes]
@@ -311,7 +300,7 @@ def _pairs(cursor: Cursor, portions: _Portions, complaint: str) -> dict[bytes, b
     if len(pairs) * 2 != count:
         # Redis always checks the older layouts, because it converts them.
         reason = "names are not distinct"
-        raise cursor.error(complaint) from DeepDamage(reason) if portions is listpack.portions else RdbError(reason)
+        raise cursor.error(complaint) from DeepDamage(reason) if entries_of is listpack.entries else RdbError(reason)
     return pairs
 
 
@@ -339,16 +328,9 @@ class _Counted:
             yield item
 
 
-def _read_hash_zipmap(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
-    return _pairs(cursor, zipmap.portions, "Zipmap integrity check failed.")
-
-
-def _read_hash_ziplist(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
-    return _pairs(cursor, ziplist.portions, "Hash ziplist integrity check failed.")
-
-
-def _read_hash_listpack(cursor: Cursor) -> dict[bytes, bytes] | MemberTable[bytes]:
-    return _pairs(cursor, listpack.portions, "Hash listpack integrity check failed.")
+_read_hash_zipmap: Final = partial(_pairs, zipmap.entries, "Zipmap integrity check failed.")
+_read_hash_ziplist: Final = partial(_pairs, ziplist.entries, "Hash ziplist integrity check failed.")
+_read_hash_listpack: Final = partial(_pairs, listpack.entries, DAMAGED_HASH)
 
 
 # Sorted sets --------------------------------------------------------------------------------------------------
@@ -381,17 +363,8 @@ def _fill_scores(scores: RankedTable, count: int, is_binary: bool, cursor: Curso
     return scores
 
 
-def _read_zset(cursor: Cursor) -> dict[bytes, float] | RankedTable:
-    return _read_scored(cursor, is_binary=False)
-
-
-def _read_zset_2(cursor: Cursor) -> dict[bytes, float] | RankedTable:
-    return _read_scored(cursor, is_binary=True)
-
-
-def _scored_pairs(cursor: Cursor, portions: _Portions, complaint: str) -> dict[bytes, float] | RankedTable:
-    blob = cursor.string()
-    entries, many = _unpacked(cursor, blob, portions, complaint)
+def _scored_pairs(entries_of: _Entries, complaint: str, cursor: Cursor) -> dict[bytes, float] | RankedTable:
+    entries, many = _unpacked(cursor, entries_of, complaint)
     counted = _Counted(_couples(iter(entries) if entries else many))
     pairs = ((member, _score(text, cursor)) for member, text in counted)
     scores = dict(pairs) if entries else ranked(pairs)
@@ -399,7 +372,7 @@ def _scored_pairs(cursor: Cursor, portions: _Portions, complaint: str) -> dict[b
         raise EmptyValue
     if len(scores) != counted.count:
         reason = "members are not distinct"
-        raise cursor.error(complaint) from DeepDamage(reason) if portions is listpack.portions else RdbError(reason)
+        raise cursor.error(complaint) from DeepDamage(reason) if entries_of is listpack.entries else RdbError(reason)
     return scores
 
 
@@ -410,12 +383,8 @@ def _score(text: bytes, cursor: Cursor) -> float:
     return score
 
 
-def _read_zset_ziplist(cursor: Cursor) -> dict[bytes, float] | RankedTable:
-    return _scored_pairs(cursor, ziplist.portions, "Zset ziplist integrity check failed.")
-
-
-def _read_zset_listpack(cursor: Cursor) -> dict[bytes, float] | RankedTable:
-    return _scored_pairs(cursor, listpack.portions, "Zset listpack integrity check failed.")
+_read_zset_ziplist: Final = partial(_scored_pairs, ziplist.entries, "Zset ziplist integrity check failed.")
+_read_zset_listpack: Final = partial(_scored_pairs, listpack.entries, "Zset listpack integrity check failed.")
 
 
 # Modules ------------------------------------------------------------------------------------------------------
@@ -457,13 +426,13 @@ DECODERS: Final[dict[int, tuple[Reader, Factory]]] = {
     RdbType.STRING: (Cursor.string, _unchanged),
     RdbType.LIST: (_read_list, list_of),
     RdbType.SET: (_read_set, _set_of),
-    RdbType.ZSET: (_read_zset, SortedSetValue.of),
+    RdbType.ZSET: (partial(_read_scored, is_binary=False), SortedSetValue.of),
     RdbType.HASH: (_read_hash, HashValue.of),
-    RdbType.ZSET_2: (_read_zset_2, SortedSetValue.of),
+    RdbType.ZSET_2: (partial(_read_scored, is_binary=True), SortedSetValue.of),
     RdbType.MODULE: (_refuse_module, _unchanged),
     RdbType.MODULE_2: (read_added, _unchanged),
     RdbType.HASH_ZIPMAP: (_read_hash_zipmap, HashValue.of),
-    RdbType.LIST_ZIPLIST: (_read_list_ziplist, list_of),
+    RdbType.LIST_ZIPLIST: (partial(_read_ziplists, 1, "List ziplist integrity check failed."), list_of),
     RdbType.SET_INTSET: (_read_set_intset, _set_of),
     RdbType.ZSET_ZIPLIST: (_read_zset_ziplist, _zset_of_listpack),
     RdbType.HASH_ZIPLIST: (_read_hash_ziplist, HashValue.of),

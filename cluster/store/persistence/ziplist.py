@@ -4,14 +4,13 @@ The layout is: little-endian total size and offset of the last entry (4 bytes ea
 entries, 0xFF. An entry consists of the size of the previous entry (1 byte, or 0xFE and 4 bytes), its encoding and its
 data. String lengths beyond 63 are big-endian, integers little-endian. Redis: ziplist.c.
 
-:func:`decode` accepts what Redis's deep check accepts, and otherwise raises RdbError. It copies only the entries.
+:func:`entries` accepts what Redis's deep check accepts, and otherwise raises RdbError. It copies only the entries.
 """
 
 from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from itertools import chain
 from typing import Final
 
 from cluster.base.errors import RdbError
@@ -21,17 +20,10 @@ _END: Final = 0xFF
 _BIG_PREVIOUS: Final = 0xFE
 _COUNT_UNKNOWN: Final = 0xFFFF
 _INTEGER_WIDTHS: Final = {0xC0: 2, 0xD0: 4, 0xE0: 8, 0xF0: 3, 0xFE: 1}
-PORTION: Final = 1024
 
 
-def decode(data: bytes) -> list[bytes]:
-    """Return all entries; integers as text."""
-    parts = list(portions(data))
-    return parts[0] if len(parts) == 1 else list(chain.from_iterable(parts))
-
-
-def portions(data: bytes) -> Iterator[list[bytes]]:
-    """Yield the entries in lists of up to PORTION; integers as text. Damage may raise an error after some of them."""
+def entries(data: bytes) -> Iterator[bytes]:
+    """Yield the entries; integers as text. Damage may raise an error after some of them."""
     size = len(data)
     if size < _HEADER.size + 1:
         raise RdbError("ziplist: no header")
@@ -40,7 +32,6 @@ def portions(data: bytes) -> Iterator[list[bytes]]:
     if total != size or data[last] != _END or tail > last:
         raise RdbError("ziplist: header and size disagree")
     given_out = 0
-    entries: list[bytes] = []
     position = _HEADER.size
     previous_size = 0
     previous_start = None
@@ -58,21 +49,16 @@ def portions(data: bytes) -> Iterator[list[bytes]]:
             entry, position = _decode_entry(data, position)
             if position > last:
                 raise RdbError("ziplist: entry leaves the buffer")
-            entries.append(entry)
             previous_size = position - start
             previous_start = start
-            if len(entries) == PORTION:
-                given_out += PORTION
-                yield entries
-                entries = []
+            given_out += 1
+            yield entry
     except (IndexError, KeyError):
         raise RdbError("ziplist: unknown encoding") from None
     if position != last or previous_start not in (None, tail):
         raise RdbError("ziplist: ends early, or its last entry is elsewhere")
-    if count not in (_COUNT_UNKNOWN, given_out + len(entries)):
+    if count not in (_COUNT_UNKNOWN, given_out):
         raise RdbError("ziplist: wrong count")
-    if entries:
-        yield entries
 
 
 def _decode_entry(data: bytes, position: int) -> tuple[bytes, int]:

@@ -4,7 +4,7 @@ The layout is a count byte (254: unknown). Then for each field: its length, the 
 unused bytes after the value, the value, the unused bytes. 0xFF at the end. A length is one byte, or 0xFE and four
 bytes. Redis: zipmap.c.
 
-:func:`portions` accepts what Redis's deep check accepts, and otherwise raises RdbError.
+:func:`entries` accepts what Redis's deep check accepts, and otherwise raises RdbError.
 """
 
 from __future__ import annotations
@@ -16,41 +16,33 @@ from cluster.base.errors import RdbError
 
 _END: Final = 0xFF
 _BIG: Final = 0xFE
-PORTION: Final = 1024
 
 
-def portions(data: bytes) -> Iterator[list[bytes]]:
-    """Yield fields and values in lists of up to PORTION. Damage may raise an error after some of them."""
+def entries(data: bytes) -> Iterator[bytes]:
+    """Yield fields and values, alternating. Damage may raise an error after some of them."""
     size = len(data)
     last = size - 1
     if size < 2 or data[last] != _END:
         raise RdbError("zipmap: no header or no end")
-    items: list[bytes] = []
-    given_out = 0
+    count = 0
     position = 1
     try:
         while data[position] != _END:
             length, position = _decode_length(data, position)
-            items.append(data[position : position + length])
+            yield data[position : position + length]
             position += length
             length, position = _decode_length(data, position)
             unused = data[position]
             position += 1
-            items.append(data[position : position + length])
+            yield data[position : position + length]
             position += length + unused
             if position > last:
                 raise RdbError("zipmap: entry leaves the buffer")
-            if len(items) == PORTION:
-                given_out += PORTION
-                yield items
-                items = []
+            count += 1
     except IndexError:
         raise RdbError("zipmap: ends inside an entry") from None
-    count = (given_out + len(items)) // 2
     if position != last or count == 0 or data[0] not in (_BIG, count):
         raise RdbError("zipmap: wrong count or ends early")
-    if items:
-        yield items
 
 
 def _decode_length(data: bytes, position: int) -> tuple[int, int]:

@@ -9,7 +9,8 @@ from collections.abc import Sequence
 from cluster.base.native.listpack_entries import encode_listpack
 from cluster.base.native.rdb_strings import encode_length, encode_string
 from cluster.store.persistence.intset import encode_array
-from cluster.store.persistence.zipmap import portions
+from cluster.store.persistence.ziplist import entries as entries_of_ziplist
+from cluster.store.persistence.zipmap import entries as entries_of_zipmap
 
 
 def ziplist(entries: Sequence[bytes | int]) -> bytes:
@@ -51,7 +52,11 @@ def intset_of(members: Sequence[int]) -> bytes:
 
 def zipmap_entries(data: bytes) -> list[bytes]:
     """Return the fields and values of a zipmap, alternating."""
-    return [entry for portion in portions(data) for entry in portion]
+    return list(entries_of_zipmap(data))
+
+
+def ziplist_entries(data: bytes) -> list[bytes]:
+    return list(entries_of_ziplist(data))
 
 
 def zipmap(pairs: Sequence[tuple[bytes, bytes]], unused: int = 0) -> bytes:

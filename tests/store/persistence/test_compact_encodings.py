@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 
 from cluster.base.errors import RdbError
 from cluster.base.native.listpack_entries import encode_listpack
-from cluster.store.persistence import intset, listpack, ziplist
+from cluster.store.persistence import intset, listpack
 from tests.store.persistence import compact_samples
-from tests.store.persistence.compact_samples import intset_of, zipmap_entries
+from tests.store.persistence.compact_samples import intset_of, ziplist_entries, zipmap_entries
 from tests.store.persistence.kernel import given
 from tests.store.persistence.rdb_samples import integer_texts, mutations, odd_integer_texts
 
@@ -108,11 +108,11 @@ def test_damaged_listpacks(damaged: str) -> None:
 @given(st.lists(st.one_of(int64s, edge_numbers, st.binary(max_size=80), long_texts), max_size=20))
 def test_ziplist_decode(entries: list[bytes | int]) -> None:
     texts = [b"%d" % entry if isinstance(entry, int) else entry for entry in entries]
-    assert ziplist.decode(compact_samples.ziplist(entries)) == texts
+    assert ziplist_entries(compact_samples.ziplist(entries)) == texts
 
 
 def test_the_example_in_the_definition_of_ziplists() -> None:
-    assert ziplist.decode(bytes.fromhex("0f0000000c000000020000f302f6ff")) == [b"2", b"5"]
+    assert ziplist_entries(bytes.fromhex("0f0000000c000000020000f302f6ff")) == [b"2", b"5"]
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_the_example_in_the_definition_of_ziplists() -> None:
 )
 def test_damaged_ziplists(damaged: str) -> None:
     with pytest.raises(RdbError):
-        ziplist.decode(bytes.fromhex(damaged))
+        ziplist_entries(bytes.fromhex(damaged))
 
 
 # Intset -------------------------------------------------------------------------------------------------------
@@ -192,7 +192,7 @@ def test_damaged_zipmaps(damaged: str) -> None:
 
 SAMPLES = {
     "listpack": (listpack.decode, encode_listpack([b"a", b"1", b"-5000", b"x" * 100, b"2147483648", b"y" * 5000])),
-    "ziplist": (ziplist.decode, compact_samples.ziplist([b"a", 1, 13, -5000, b"x" * 300, 1 << 40, b"y" * 17000])),
+    "ziplist": (ziplist_entries, compact_samples.ziplist([b"a", 1, 13, -5000, b"x" * 300, 1 << 40, b"y" * 17000])),
     "intset": (intset.decode, intset_of(range(-5, 300, 7))),
     "zipmap": (zipmap_entries, compact_samples.zipmap([(b"a", b"b"), (b"c" * 260, b"d" * 254)], 2)),
 }

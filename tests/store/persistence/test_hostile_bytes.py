@@ -27,13 +27,20 @@ from cluster.base.native.listpack_entries import encode_listpack
 from cluster.base.native.rdb_strings import encode_length, encode_string
 from cluster.base.settings import Settings
 from cluster.store.keyspace.keyspace import Keyspace
-from cluster.store.persistence import damaged_values, intset, listpack, ziplist
+from cluster.store.persistence import damaged_values, intset, listpack
 from cluster.store.persistence.dump_payload import restore
 from cluster.store.persistence.rdb_format import RdbType
 from cluster.store.persistence.rdb_reader import LoadPolicy, Progress, RdbParser
 from cluster.store.persistence.snapshot import KeyspaceSink
 from tests.store.persistence import compact_samples
-from tests.store.persistence.compact_samples import intset_of, stored, stream, stream_node, zipmap_entries
+from tests.store.persistence.compact_samples import (
+    intset_of,
+    stored,
+    stream,
+    stream_node,
+    ziplist_entries,
+    zipmap_entries,
+)
 from tests.store.persistence.kernel import given
 from tests.store.persistence.rdb_samples import mutations, rdb
 from tests.support.costs import counted_calls
@@ -149,7 +156,7 @@ def test_lzf_unpacks_to_no_more_than_its_bytes_can_say(data: bytes, length: int)
     attempt(lambda: lzf.decompress(data, length), min(length, lzf.MAX_EXPANSION * len(data)))
 
 
-@pytest.mark.parametrize("decode", [listpack.decode, ziplist.decode, intset.decode, zipmap_entries])
+@pytest.mark.parametrize("decode", [listpack.decode, ziplist_entries, intset.decode, zipmap_entries])
 @settings(max_examples=examples(50))
 @hypothesis.given(head=st.binary(max_size=12), filler=st.binary(min_size=1, max_size=3), size=st.integers(0, 30_000))
 def test_long_nonsense_for_the_compact_layouts(
