@@ -19,13 +19,13 @@ from typing import Any, Final
 
 import hiredis
 
+from cluster.base import clock
 from cluster.base.files.atomic_files import Replacement
 from cluster.base.machine import MACHINE
 from cluster.base.native import snapshots
 from cluster.base.native.kernel import id_text
 from cluster.base.native.table import PackedValue
 from cluster.slots.ledger import line_command
-from cluster.store.keyspace.database import Database
 from cluster.store.keyspace.expiring_hashes import ExpiringHash
 from cluster.store.keyspace.hashes import HashValue
 from cluster.store.keyspace.keyspace import Keyspace
@@ -37,11 +37,17 @@ from cluster.store.keyspace.streams import StreamValue
 from cluster.store.keyspace.strings import to_bytes
 from cluster.store.persistence.added_types import added_type_of
 from cluster.store.persistence.dump_payload import dump
-from cluster.store.persistence.snapshot import Log, SnapshotOptions, SyncingFile, delay_save, write_snapshot
+from cluster.store.persistence.snapshot import (
+    PROGRESS_KEYS,
+    Log,
+    SnapshotOptions,
+    SyncingFile,
+    delay_save,
+    write_snapshot,
+)
 
 ITEMS_PER_COMMAND: Final = 64
 CHUNK_BYTES: Final = 1 << 16
-PROGRESS_KEYS: Final = 1024
 
 Rewriter = Callable[[bytes, Any], Iterable[Sequence[bytes]]]
 """A function ``rewriter(key, value)`` that returns the commands to create ``value`` at an unused ``key``."""
@@ -61,8 +67,7 @@ def _rewrite_list(key: bytes, value: ListValue) -> Iterator[Sequence[bytes]]:
 
 
 def _rewrite_set(key: bytes, value: SetValue) -> Iterator[Sequence[bytes]]:
-    integers = value.integers
-    for portion in _portions(value.members if integers is None else (b"%d" % number for number in integers)):
+    for portion in _portions(value):
         yield b"SADD", key, *portion
 
 
@@ -177,35 +182,19 @@ def write_commands(
         write(_encode(tuple(words)))
     for source in options.functions:
         write(_encode((b"FUNCTION", b"LOAD", source)))
-    count = 0
-    for database in keyspace.databases:
-        count = _write_database(database, write, options, progress, count)
+    count = next_progress = 0
+    for database in filter(len, keyspace.databases):
+        write(_encode((b"SELECT", b"%d" % database.index)))
+        for values, expires in database.parts():
+            for written in write_table(values, expires, write, one_by_one=bool(options.key_save_delay_us)):
+                if options.key_save_delay_us:
+                    delay_save(options.key_save_delay_us, count)
+                if progress is not None and count >= next_progress:
+                    next_progress = count + PROGRESS_KEYS
+                    progress(count)
+                count += written
     if options.saved_position:
         write(_encode((b"REPLCONF", b"GETACK", options.saved_position.encode())))
-
-
-def _write_database(
-    database: Database,
-    write: Callable[[bytes], object],
-    options: SnapshotOptions,
-    progress: Callable[[int], None] | None,
-    count: int,
-) -> int:
-    """Write a database; return ``count`` plus the number of its keys."""
-    if not len(database):
-        return count
-    write(_encode((b"SELECT", b"%d" % database.index)))
-    next_progress = count
-    for values, expires in database.parts():
-        for written in write_table(values, expires, write, one_by_one=bool(options.key_save_delay_us)):
-            if options.key_save_delay_us:
-                delay_save(options.key_save_delay_us, count)
-            if count >= next_progress:
-                next_progress = count + PROGRESS_KEYS
-                if progress is not None:
-                    progress(count)
-            count += written
-    return count
 
 
 def write_table(
@@ -248,19 +237,17 @@ def temporary_names(pid: int) -> tuple[str, str]:
 
 def rewrite_file(
     keyspace: Keyspace,
-    directory: str,
     path: str,
     options: SnapshotOptions,
     *,
     as_rdb: bool,
-    unix_s: int,
-    timestamp: bool,
     log: Log,
     progress: Callable[[int], None] | None = None,
     on_error: Callable[[int | None], None] = lambda _error_number: None,
 ) -> bool:
-    """Write a base to ``path`` through a temporary file in ``directory``; on an error, log it and return False."""
-    temporary = os.path.join(directory, temporary_names(MACHINE.process.pid())[0])
+    """Write a base to ``path`` through a temporary file in ``dir``; on an error, log it and return False."""
+    settings, unix_s = options.settings, clock.system_unix_ms() // 1000
+    temporary = os.path.join(settings.dir, temporary_names(MACHINE.process.pid())[0])
     replacement = Replacement(path, temporary)
     try:
         with replacement as file:
@@ -268,7 +255,7 @@ def rewrite_file(
             if as_rdb:
                 write_snapshot(keyspace, write, options, unix_s, progress)
             else:
-                write_commands(keyspace, write, options, unix_s if timestamp else None, progress)
+                write_commands(keyspace, write, options, unix_s if settings.aof_timestamp_enabled else None, progress)
     except OSError as problem:
         match replacement.step:
             case "open":

@@ -20,13 +20,7 @@ from cluster.base.files.atomic_files import DATA_DIRECTORY_MODE, Replacement, sy
 from cluster.base.files.text_files import normalized_text
 from cluster.base.machine import MACHINE
 from cluster.base.settings import Settings
-from cluster.store.persistence.aof_manifest import (
-    Manifest,
-    ManifestError,
-    manifest_name,
-    parse_manifest,
-    temporary_manifest_name,
-)
+from cluster.store.persistence.aof_manifest import Manifest, ManifestError, manifest_name, parse_manifest
 
 Log = Callable[[str, str], None]
 _BLOCK_BYTES = 4 << 20
@@ -137,9 +131,8 @@ class AofDirectory:
         if text == self.manifest.format():
             self.manifest = manifest
             return True
-        filename = self._settings.appendfilename
-        temporary = temporary_manifest_name(filename)
-        final = manifest_name(filename)
+        final = manifest_name(self._settings.appendfilename)
+        temporary = f"temp-{final}"
         replacement = Replacement(self.path(final), self.path(temporary))
         try:
             with replacement as file:

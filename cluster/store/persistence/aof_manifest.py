@@ -133,11 +133,6 @@ def manifest_name(filename: str) -> str:
     return f"{filename}.manifest"
 
 
-def temporary_manifest_name(filename: str) -> str:
-    """Return the name under which a manifest is written until it is complete."""
-    return f"temp-{filename}.manifest"
-
-
 def temporary_incr_name(filename: str) -> str:
     """Return the name of the file for new commands while the first base is being written."""
     return f"temp-{filename}.incr"

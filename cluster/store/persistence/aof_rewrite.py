@@ -88,26 +88,14 @@ class AofRewriting:
         as_rdb: bool,
     ) -> bool:
         """Write the data set to ``path``; on an error, log it and return False."""
-        settings = self._settings
         options = self._saver.options(
             None,
             is_aof_base=True,
             repl_history="",
-            incremental_fsync=settings.aof_rewrite_incremental_fsync,
+            incremental_fsync=self._settings.aof_rewrite_incremental_fsync,
             saved_position=self._host.base_saved_position(),
         )
-        return rewrite_file(
-            self._keyspace,
-            self._aof.directory.parent,
-            path,
-            options,
-            as_rdb=as_rdb,
-            unix_s=clock.system_unix_ms() // 1000,
-            timestamp=settings.aof_timestamp_enabled,
-            log=log,
-            progress=progress,
-            on_error=on_error,
-        )
+        return rewrite_file(self._keyspace, path, options, as_rdb=as_rdb, log=log, progress=progress, on_error=on_error)
 
     def order(self) -> bool:
         """Start a rewrite for BGREWRITEAOF; return False on an error. With much to sync, :meth:`cron` forks later."""
@@ -130,7 +118,8 @@ class AofRewriting:
         if not (self._finish_old_incr() and self._open_next_incr()):
             return self._not_started()
         self.count += 1
-        child = self._saver.start_child(ChildKind.AOF, self._work(), "redis-aof-rewrite")
+        self._as_rdb = self._settings.aof_use_rdb_preamble
+        child = self._saver.start_child(ChildKind.AOF, self._write_as_child, "redis-aof-rewrite")
         if child is None:
             return self._not_started()
         self._host.log("notice", f"Background append only file rewriting started by pid {child.pid}")
@@ -171,20 +160,13 @@ class AofRewriting:
             self.consecutive_failures += 1  # Each attempt leaves a file, so automatic ones must slow down.
         return not aof.buffer_bytes
 
-    def _work(self) -> Callable[[ChildReporter], bool]:
-        """Return the function that the child runs."""
-        as_rdb = self._settings.aof_use_rdb_preamble
-        self._as_rdb = as_rdb
-
-        def work(reporter: ChildReporter) -> bool:
-            name = temporary_names(MACHINE.process.pid())[1]
-            path = os.path.join(self._aof.directory.parent, name)
-            if not self.write_base(path, reporter.log, reporter.progress, reporter.note_error, as_rdb=as_rdb):
-                return False
-            reporter.log("notice", f"Successfully created the temporary AOF base file {name}")
-            return True
-
-        return work
+    def _write_as_child(self, reporter: ChildReporter) -> bool:
+        name = temporary_names(MACHINE.process.pid())[1]
+        path = os.path.join(self._aof.directory.parent, name)
+        if not self.write_base(path, reporter.log, reporter.progress, reporter.note_error, as_rdb=self._as_rdb):
+            return False
+        reporter.log("notice", f"Successfully created the temporary AOF base file {name}")
+        return True
 
     def _open_next_incr(self) -> bool:
         """Continue in a new incr file while the child writes the older data."""

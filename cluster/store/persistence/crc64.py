@@ -11,7 +11,7 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from cluster.base.native import kernel
 
@@ -39,14 +39,8 @@ def bulk_crc64() -> CrcFunction:
     """Return the fastest function for whole files: anycrc if it is installed, else that of cluster/base/native/."""
     if anycrc is None:
         return short_crc64
-    model: Any = anycrc.Model("CRC64-REDIS")
-    calculate = model.calc
-
-    def crc64_by_anycrc(data: Bytes, crc: int = 0) -> int:
-        result: int = calculate(data, crc)
-        return result
-
-    return crc64_by_anycrc
+    calculate: CrcFunction = anycrc.Model("CRC64-REDIS").calc
+    return calculate
 
 
 def crc64(data: Bytes, crc: int = 0) -> int:

@@ -126,12 +126,7 @@ def module_id(name: str, encoding: int) -> int:
 
 def module_type_name(module_id: int) -> str:
     """Return the name of a module type: the nine characters in the upper 54 bits of its 64-bit id."""
-    letters = []
-    number = module_id >> 10
-    for _ in range(9):
-        letters.append(_MODULE_NAME_ALPHABET[number & 63])
-        number >>= 6
-    return "".join(reversed(letters))
+    return "".join(_MODULE_NAME_ALPHABET[module_id >> shift & 63] for shift in range(58, 9, -6))
 
 
 def is_newer(version: int) -> bool:

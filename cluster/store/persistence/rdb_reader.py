@@ -517,12 +517,9 @@ class RdbParser:
         if stored == 0:
             self.sink.log("warning", "RDB file was saved with checksum disabled: no check performed.")
         elif stored != self._crc:
-            self.sink.log(
-                "warning", f"Wrong RDB checksum expected: ({self._crc:x}) but got ({stored:x}). Aborting now."
-            )
-            raise rdb_error(
-                self.offset, f"RDB CRC error (Wrong RDB checksum expected: ({self._crc:x}) but got ({stored:x}))"
-            )
+            text = f"Wrong RDB checksum expected: ({self._crc:x}) but got ({stored:x})"
+            self.sink.log("warning", f"{text}. Aborting now.")
+            raise rdb_error(self.offset, f"RDB CRC error ({text})")
 
 
 _OPCODES: Final[dict[int, Callable[[RdbParser], None]]] = {

@@ -136,17 +136,8 @@ class RdbWriter:
 
     def select(self, database: int, keys: int, expires: int) -> None:
         """Begin a database. ``keys`` and ``expires`` are the numbers of its keys and of those that expire."""
-        self._put(
-            b"".join(
-                (
-                    bytes((Opcode.SELECTDB,)),
-                    encode_length(database),
-                    bytes((Opcode.RESIZEDB,)),
-                    encode_length(keys),
-                    encode_length(expires),
-                )
-            )
-        )
+        self._put(bytes((Opcode.SELECTDB,)) + encode_length(database))
+        self._put(bytes((Opcode.RESIZEDB,)) + encode_length(keys) + encode_length(expires))
 
     def entry(
         self,

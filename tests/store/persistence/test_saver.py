@@ -222,7 +222,7 @@ def test_reads_write_nothing_while_a_child_shares_the_memory(tmp_path: Path) -> 
     table = keyspace.databases[0].table
     saver, _lines = given_saver(tmp_path, keyspace)
     keyspace.now_ms += 5000
-    saver.adopt(fork_child(ChildKind.AOF, lambda _reporter: True, label="AOF rewrite", title="test"))
+    saver.start_child(ChildKind.AOF, lambda _reporter: True, "test")
     table.read(b"key:1")
     assert table.idle_ms(b"key:1") == 5000
     ended(saver)

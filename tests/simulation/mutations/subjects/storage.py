@@ -347,8 +347,8 @@ MUTATIONS = [
     Mutation(
         "base-without-first-member",
         "cluster/store/persistence/aof_base_writer.py",
-        "    for portion in _portions(value):\n",
-        "    for portion in _portions(list(value)[1:]):\n",
+        '_portions(value):\n        yield b"RPUSH"',
+        '_portions(list(value)[1:]):\n        yield b"RPUSH"',
         "a base of commands lacks the first element of each list",
         "storage-files",
         2,
