@@ -154,68 +154,37 @@ class _Reader:
     def read(self) -> Any:
         """Return the next value."""
         line = self._line()
-        return _READERS[line[:1]](self, line[1:])
-
-    def _integer(self, text: bytes) -> float:
-        return float(text)
-
-    def _string(self, text: bytes) -> bytes | bool:
-        return False if text == b"-1" else self._bulk(int(text))
-
-    def _status(self, text: bytes) -> Any:
-        return self._table({b"ok": text})
-
-    def _error(self, text: bytes) -> Any:
-        return self._table(failure_of(b"-" + text).fields())
-
-    def _array(self, text: bytes) -> Any:
-        size = int(text)
-        return False if size < 0 else self._table([self.read() for _ in range(size)])
-
-    def _map(self, text: bytes) -> Any:
-        pairs = [(self.read(), self.read()) for _ in range(int(text))]
-        return self._table({b"map": self._table({key: value for key, value in pairs if key is not None})})
-
-    def _set(self, text: bytes) -> Any:
-        members = [self.read() for _ in range(int(text))]
-        return self._table({b"set": self._table({member: True for member in members if member is not None})})
-
-    def _null(self, _text: bytes) -> None:
-        return None
-
-    def _boolean(self, text: bytes) -> bool:
-        return text == b"t"
-
-    def _double(self, text: bytes) -> Any:
-        return self._table({b"double": float(text)})
-
-    def _big_number(self, text: bytes) -> Any:
-        return self._table({b"big_number": text})
-
-    def _verbatim(self, text: bytes) -> Any:
-        content = self._bulk(int(text))
-        return self._table({b"verbatim_string": self._table({b"string": content[4:], b"format": content[:3]})})
-
-    def _attribute(self, text: bytes) -> Any:
-        """Skip the attribute, which scripts do not see, and return the value after it."""
-        for _ in range(2 * int(text)):
-            self.read()
-        return self.read()
-
-
-_READERS: Final[dict[bytes, Callable[[_Reader, bytes], Any]]] = {
-    b":": _Reader._integer,
-    b"$": _Reader._string,
-    b"+": _Reader._status,
-    b"-": _Reader._error,
-    b"*": _Reader._array,
-    b"%": _Reader._map,
-    b"~": _Reader._set,
-    b">": _Reader._array,
-    b"_": _Reader._null,
-    b"#": _Reader._boolean,
-    b",": _Reader._double,
-    b"(": _Reader._big_number,
-    b"=": _Reader._verbatim,
-    b"|": _Reader._attribute,
-}
+        text, table = line[1:], self._table
+        match line[:1]:
+            case b"$":
+                return False if text == b"-1" else self._bulk(int(text))
+            case b":":
+                return float(text)
+            case b"*" | b">":
+                return False if text == b"-1" else table([self.read() for _ in range(int(text))])
+            case b"+":
+                return table({b"ok": text})
+            case b"-":
+                return table(failure_of(line).fields())
+            case b",":
+                return table({b"double": float(text)})
+            case b"_":
+                return None
+            case b"%":
+                pairs = [(self.read(), self.read()) for _ in range(int(text))]
+                return table({b"map": table({key: value for key, value in pairs if key is not None})})
+            case b"~":
+                members = [self.read() for _ in range(int(text))]
+                return table({b"set": table({member: True for member in members if member is not None})})
+            case b"#":
+                return text == b"t"
+            case b"(":
+                return table({b"big_number": text})
+            case b"=":
+                content = self._bulk(int(text))
+                return table({b"verbatim_string": table({b"string": content[4:], b"format": content[:3]})})
+            case b"|":  # Scripts do not see an attribute, but only the value after it.
+                for _ in range(2 * int(text)):
+                    self.read()
+                return self.read()
+        raise ValueError(f"a reply of the unknown type {line[:1]!r}")

@@ -38,6 +38,8 @@ _WHOLE: Final = 1_000_000
 
 _TRIMMED: Final = b"<hint> The above reply was trimmed. Use 'maxlen 0' to disable trimming."
 _PROTOCOL_ERROR: Final = b"protocol error"
+_STEPPING: Final = frozenset({b"s", b"step", b"n", b"next"})
+_RESUMING: Final = _STEPPING | {b"c", b"continue"}
 _ONE_LINE: Final = bytes.maketrans(b"\r\n", b"  ")
 
 HELP: Final = (
@@ -239,36 +241,37 @@ class DebugSession:
                 raise _ProtocolError(b"max client buffer reached")
 
     def _execute(self, verb: bytes, argv: list[bytes]) -> Task | None:
-        if verb in (b"e", b"eval"):
-            code = b" ".join(argv[1:])
-            return b"eval", b"return " + code, code
-        if verb in (b"p", b"print"):
-            return (b"print", c_string(argv[1])) if len(argv) == 2 else (b"print_all",)
-        if verb in (b"t", b"trace"):
-            return (b"trace",)
-        if verb in (b"a", b"abort"):
-            self._must_answer = False
-            return b"fail", b"script aborted for user request"
-        handler = _HANDLERS.get(verb)
-        if verb in self._words.calling_verbs and len(argv) > 1:
-            self._run_command(argv)
-        elif handler is None:
-            self.log(b"<error> Unknown %b command or wrong number of arguments." % self._words.debugger_name)
-        else:
-            handler(self, argv)
+        match verb:
+            case b"e" | b"eval":
+                code = b" ".join(argv[1:])
+                return b"eval", b"return " + code, code
+            case b"p" | b"print":
+                return (b"print", c_string(argv[1])) if len(argv) == 2 else (b"print_all",)
+            case b"t" | b"trace":
+                return (b"trace",)
+            case b"a" | b"abort":
+                self._must_answer = False
+                return b"fail", b"script aborted for user request"
+            case b"h" | b"help":
+                self._logs += HELP
+            case b"l" | b"list":
+                self._list(argv)
+            case b"w" | b"whole":
+                self._list_around(1, _WHOLE)
+            case b"b" | b"break":
+                self._break(argv)
+            case b"m" | b"maxlen":
+                self._limit_length(argv)
+            case _ if verb in self._words.calling_verbs and len(argv) > 1:
+                self._run_command(argv)
+            case _:
+                self.log(b"<error> Unknown %b command or wrong number of arguments." % self._words.debugger_name)
         return None
-
-    def _help(self, _words: Sequence[bytes]) -> None:
-        for line in HELP:
-            self.log(line)
 
     def _list(self, argv: Sequence[bytes]) -> None:
         line = atoi(argv[1]) if len(argv) > 1 else 0
         context = atoi(argv[2]) if len(argv) > 2 else _CONTEXT_LINES
         self._list_around(line if line > 0 else self._current_line, context)
-
-    def _whole(self, _words: Sequence[bytes]) -> None:
-        self._list_around(1, _WHOLE)
 
     def _list_around(self, line: int, context: int) -> None:
         if line == 0:
@@ -395,21 +398,6 @@ class DebugSession:
         """Log the text of redis.error_reply()."""
         if self._steps:
             self.log(b"<error> " + text)
-
-
-_STEPPING: Final = frozenset({b"s", b"step", b"n", b"next"})
-_RESUMING: Final = _STEPPING | {b"c", b"continue"}
-_HANDLERS: Final[dict[bytes, Callable[[DebugSession, Sequence[bytes]], None]]] = {
-    name: handler
-    for names, handler in (
-        ((b"h", b"help"), DebugSession._help),
-        ((b"l", b"list"), DebugSession._list),
-        ((b"w", b"whole"), DebugSession._whole),
-        ((b"b", b"break"), DebugSession._break),
-        ((b"m", b"maxlen"), DebugSession._limit_length),
-    )
-    for name in names
-}
 
 
 # Parsing ----------------------------------------------------------------------------------------------------------
