@@ -26,23 +26,23 @@ class HashslotError(Exception):
     """The base of all exceptions that this package raises on purpose."""
 
 
-class CommandError(HashslotError):
+class MessageError(HashslotError):
+    """An error whose ``message`` is bytes, because it goes to a client and may quote its input."""
+
+    def __init__(self, message: bytes) -> None:
+        super().__init__(message)
+        self.message = message
+
+
+class CommandError(MessageError):
     """The refusal of a command: the client gets ``-<message>`` and stays connected.
 
     ``message`` includes the code word (``b"ERR syntax error"``) and neither the dash nor the line end.
     """
 
-    def __init__(self, message: bytes) -> None:
-        super().__init__(message)
-        self.message = message
 
-
-class ProtocolError(HashslotError):
+class ProtocolError(MessageError):
     """A client's violation of RESP: the client gets ``-ERR Protocol error: <message>`` and is disconnected."""
-
-    def __init__(self, message: bytes) -> None:
-        super().__init__(message)
-        self.message = message
 
 
 class BusError(HashslotError):

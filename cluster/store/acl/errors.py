@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster.base.errors import HashslotError
+from cluster.base.errors import HashslotError, MessageError
 
 
 class RuleError(HashslotError):
@@ -19,12 +19,8 @@ class UnknownCommandError(RuleError):
         super().__init__("Unknown command or category name in ACL")
 
 
-class DefinitionError(HashslotError):
-    """An invalid user definition or ACL file; ``message`` is the text and may quote bytes of the definition."""
-
-    def __init__(self, message: bytes) -> None:
-        super().__init__(message)
-        self.message = message
+class DefinitionError(MessageError):
+    """An invalid user definition or ACL file."""
 
 
 SYNTAX = "Syntax error"

@@ -20,6 +20,7 @@ from typing import Final, Protocol
 import attrs
 
 from cluster.base.compat.wording import reworded
+from cluster.base.errors import ProtocolError
 from cluster.base.resp.integers import atoi
 from cluster.base.resp.quoting import c_string, quote
 from cluster.base.settings import Settings
@@ -107,14 +108,6 @@ class Console(Protocol):
         """Record that the script continues after a stop."""
 
 
-class _ProtocolError(Exception):
-    """An invalid command of the client; the message ends the script."""
-
-    def __init__(self, message: bytes) -> None:
-        super().__init__(message)
-        self.message = message
-
-
 Task = tuple[bytes, ...]
 """A task for the Lua part: name and arguments. The task ``fail`` ends the script with a message."""
 
@@ -193,7 +186,7 @@ class DebugSession:
                 self.send_logs()
             try:
                 argv = self._next_command()
-            except _ProtocolError as problem:
+            except ProtocolError as problem:
                 return b"fail", problem.message
             if argv is None:
                 return self._client_has_left()
@@ -226,7 +219,7 @@ class DebugSession:
     # Commands -----------------------------------------------------------------------------------------------------
 
     def _next_command(self) -> list[bytes] | None:
-        """Return the words of the next command; None if the client has disconnected. Raises _ProtocolError."""
+        """Return the words of the next command; None if the client has disconnected. Raises ProtocolError."""
         while True:
             argv = _parse(self._buffer)
             if argv is not None:
@@ -238,7 +231,7 @@ class DebugSession:
             self._buffer += data
             if len(self._buffer) > _BUFFER_BYTES_MAX:
                 self._buffer = b""
-                raise _ProtocolError(b"max client buffer reached")
+                raise ProtocolError(b"max client buffer reached")
 
     def _execute(self, verb: bytes, argv: list[bytes]) -> Task | None:
         match verb:
@@ -404,7 +397,7 @@ class DebugSession:
 
 
 def _parse(data: bytes) -> list[bytes] | None:
-    """Parse the first command; return its words, or None if it is incomplete. Raises _ProtocolError.
+    """Parse the first command; return its words, or None if it is incomplete. Raises ProtocolError.
 
     This is not the parser for requests. The debugger skips bytes before the array, reads an invalid size as 0, and has
     one text for all errors.
@@ -413,31 +406,31 @@ def _parse(data: bytes) -> list[bytes] | None:
         return None
     start = data.find(b"*", 0, _end_of_text(data, 0))
     if start < 0:
-        raise _ProtocolError(_PROTOCOL_ERROR)
+        raise ProtocolError(_PROTOCOL_ERROR)
     header = _header(data, start)
     if header is None:
         return None
     count, position = header
     if not 0 < count <= _WORDS_MAX:
-        raise _ProtocolError(_PROTOCOL_ERROR)
+        raise ProtocolError(_PROTOCOL_ERROR)
     argv: list[bytes] = []
     while len(argv) < count:
         if data[position : position + 1] in (b"", b"\0"):
             return None
         if data[position : position + 1] != b"$":
-            raise _ProtocolError(_PROTOCOL_ERROR)
+            raise ProtocolError(_PROTOCOL_ERROR)
         header = _header(data, position)
         if header is None:
             return None
         size, position = header
         if not 0 < size <= _WORD_BYTES_MAX:
-            raise _ProtocolError(_PROTOCOL_ERROR)
+            raise ProtocolError(_PROTOCOL_ERROR)
         if position + size + 2 > len(data):
             return None
         argv.append(data[position : position + size])
         position += size + 2
         if data[position - 2 : position] != b"\r\n":
-            raise _ProtocolError(_PROTOCOL_ERROR)
+            raise ProtocolError(_PROTOCOL_ERROR)
     return argv
 
 

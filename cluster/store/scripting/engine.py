@@ -27,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 import attrs
 
 from cluster.base.compat.wording import reworded
+from cluster.base.errors import MessageError
 from cluster.base.native.script_calls import load_functions
 from cluster.base.resp.doubles import short_double
 from cluster.base.settings import Settings
@@ -125,12 +126,8 @@ def has_lua() -> bool:
     return lua51 is not None
 
 
-class CompileError(Exception):
+class CompileError(MessageError):
     """A script that does not compile; the text is the compiler's."""
-
-    def __init__(self, message: bytes) -> None:
-        super().__init__(message)
-        self.message = message
 
 
 def _filter_attribute(_object: Any, _name: Any, _is_setting: bool) -> NoReturn:

@@ -10,6 +10,7 @@ from typing import Final
 import attrs
 
 from cluster.base.compat.table import CompatMode
+from cluster.base.errors import MessageError
 from cluster.base.resp.parser import split_inline
 
 
@@ -35,12 +36,8 @@ FLAG_NAMES: Final[dict[bytes, int]] = {
 """Flags by name, in the order in which FUNCTION LIST shows them."""
 
 
-class HeaderError(Exception):
+class HeaderError(MessageError):
     """An invalid first line of a script or library; the message is the client's error."""
-
-    def __init__(self, message: bytes) -> None:
-        super().__init__(message)
-        self.message = message
 
 
 def _words(line: bytes) -> list[bytes]:

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.base.errors import MessageError
 from cluster.store.scripting.conversion import ScriptFailure, tostring
 from cluster.store.scripting.engine import MISSING, CompileError, LuaEngine, LuaFunction, LuaMissing, lua_type
 from cluster.store.scripting.flags import FLAG_NAMES, HeaderError, read_library_header
@@ -28,12 +29,8 @@ _BAD_NAME: Final = (
 )
 
 
-class LibraryError(Exception):
+class LibraryError(MessageError):
     """A refused library; the message is the client's error without ERR."""
-
-    def __init__(self, message: bytes) -> None:
-        super().__init__(message)
-        self.message = message
 
 
 @attrs.frozen(eq=False)
