@@ -94,7 +94,7 @@ class Scripting:
         self._encoders = encoders_of(server.settings.compat_mode)
         self._calls = ScriptCalls(server)
         self.call = self._calls.call
-        self.functions: FunctionStore = FunctionStore(lambda store: LuaEngine(self, store, settings=server.settings))
+        self.functions = FunctionStore(lambda register: LuaEngine(self, register, settings=server.settings))
         self.current: ScriptRun | None = None
         self.is_running = False
         """True while ``current`` is set."""

@@ -1,8 +1,8 @@
-"""The interfaces through which an interpreter reaches its server. Implemented in cluster.node and functions.py."""
+"""The interface through which an interpreter reaches its server. Implemented in cluster.node."""
 
 from __future__ import annotations
 
-from typing import Any, Protocol
+from typing import Protocol
 
 
 class ScriptAdapter(Protocol):
@@ -44,10 +44,3 @@ class ScriptAdapter(Protocol):
 
     def report_exception(self) -> None:
         """Log the exception that is being handled. It is a bug of this server."""
-
-
-class FunctionRegistrar(Protocol):
-    """The interface with which a library registers its functions while it is loaded."""
-
-    def register(self, arguments: tuple[Any, ...]) -> None:
-        """Run redis.register_function. Raises ScriptFailure."""

@@ -13,8 +13,8 @@ from contextlib import suppress
 from hashlib import sha1
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.store.scripting.adapter import FunctionRegistrar, ScriptAdapter
-from cluster.store.scripting.conversion import ScriptFailure, command_of, failure_of, tostring
+from cluster.store.scripting.adapter import ScriptAdapter
+from cluster.store.scripting.conversion import MakeTable, ScriptFailure, command_of, failure_of, tostring
 
 if TYPE_CHECKING:
     from cluster.store.scripting.debugger import DebugSession
@@ -30,15 +30,8 @@ def sha1_hex(data: bytes) -> bytes:
 class ScriptApi:
     """The functions for one interpreter."""
 
-    def __init__(
-        self,
-        host: ScriptAdapter,
-        registrar: FunctionRegistrar | None,
-        make_table: Callable[[Any], Any],
-        debugger: Callable[[], DebugSession | None],
-    ) -> None:
+    def __init__(self, host: ScriptAdapter, make_table: MakeTable, debugger: Callable[[], DebugSession | None]) -> None:
         self._host = host
-        self._registrar = registrar
         self._table = make_table
         self._debugger = debugger
 
@@ -52,7 +45,6 @@ class ScriptApi:
             b"setresp": self._setresp,
             b"set_repl": self._set_repl,
             b"acl_check_cmd": self._acl_check_cmd,
-            b"register_function": self._register_function,
         }
 
     def _log(self, *arguments: Any) -> None:
@@ -115,10 +107,6 @@ class ScriptApi:
         if allowed is None:
             raise ScriptFailure(b"ERR Invalid command passed to redis.acl_check_cmd()")
         return allowed
-
-    def _register_function(self, *arguments: Any) -> None:
-        if self._registrar is not None:
-            self._registrar.register(arguments)
 
     def _note_error_reply(self, text: bytes) -> None:
         debugger = self._debugger()

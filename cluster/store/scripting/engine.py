@@ -21,6 +21,7 @@ Source: script_lua.c, function_lua.c.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -31,7 +32,7 @@ from cluster.base.errors import MessageError
 from cluster.base.native.script_calls import load_functions
 from cluster.base.resp.doubles import short_double
 from cluster.base.settings import Settings
-from cluster.store.scripting.adapter import FunctionRegistrar, ScriptAdapter
+from cluster.store.scripting.adapter import ScriptAdapter
 from cluster.store.scripting.api import ScriptApi
 from cluster.store.scripting.conversion import NOT_RUNNING, ScriptFailure, command_of, failure_of, value_of_reply
 from cluster.store.scripting.environment import environment_of
@@ -146,7 +147,8 @@ class LuaEngine:
     IDLE_BYTES: Final = 32 * 1024
     """Approximate memory use of Redis's interpreter before its first script."""
 
-    def __init__(self, host: ScriptAdapter, registrar: FunctionRegistrar | None = None, *, settings: Settings) -> None:
+    def __init__(self, host: ScriptAdapter, register: Callable[..., None] | None = None, *, settings: Settings) -> None:
+        """``register`` is redis.register_function. An interpreter without it is for EVAL."""
         if lua51 is None:
             raise LuaMissing
         self._host = host
@@ -177,7 +179,7 @@ class LuaEngine:
         self._chunk_name = runtime.table(b"")
         """Holds the name of the chunk that is being compiled, which Lua's parser does not anchor (CVE-2025-49844)."""
         self._used: Callable[[], int] = runtime.get_memory_used
-        self._install(registrar, lua51.__file__)
+        self._install(register, lua51.__file__)
         self._reserve_references()
         runtime.gccollect()
         self._base_bytes = self._used()
@@ -188,11 +190,11 @@ class LuaEngine:
         self._full_bytes = self._limit_bytes * 4 // 5 - _RESERVE_BYTES
         runtime.set_max_memory(self._limit_bytes)
 
-    def _install(self, registrar: FunctionRegistrar | None, lua_library: str) -> None:
+    def _install(self, register: Callable[..., None] | None, lua_library: str) -> None:
         runtime = self._runtime
         in_c = load_functions(lua_library, runtime.eval(b"package.loadlib"))
         install(runtime, in_c.get(b"to_json"), in_c.get(b"from_json"), in_c.get(b"accelerate"))
-        api = ScriptApi(self._host, registrar, self._table, lambda: self.debugger)
+        api = ScriptApi(self._host, self._table, lambda: self.debugger)
         functions: dict[bytes, Callable[..., Any]] = {
             b"call": self._call,
             b"try_call": self._try_call,
@@ -206,10 +208,11 @@ class LuaEngine:
             b"short_double": self._guarded(lambda number: short_double(float(number))),
             b"safe_bytecode": self._guarded(self._safe_bytecode),
             b"make_room_for": self._guarded(self._make_room_for),
+            b"register_function": self._guarded(register or (lambda *_arguments: None)),
             **{name: self._guarded(function) for name, function in api.functions().items()},
         }
         quick = self._quick_calls(in_c) if in_c else {}
-        is_for_functions = registrar is not None
+        is_for_functions = register is not None
         sandbox = runtime.execute(
             _SANDBOX[b"main"],
             self._table(functions),
@@ -408,20 +411,16 @@ class LuaEngine:
         if not self._has_debugger:
             self._has_debugger = True
             functions = {
-                name.encode(): self._guarded(self._of_debugger(name))
+                name.encode(): self._guarded(partial(self._call_debugger, name))
                 for name in ("arrive", "break_next", "log", "log_debug", "log_frame", "log_value", "next_task")
             }
             offered = self._runtime.execute(_DEBUGGER, self._debugger_tools, self._table(functions), name="=\1redis")
             self._attach_debugger(offered)
         return self._run_debugged
 
-    def _of_debugger(self, name: str) -> Callable[..., Any]:
-        """Return a function that calls this method of the current debug session."""
-
-        def method(*arguments: Any) -> Any:
-            return getattr(self.debugger, name)(*arguments)
-
-        return method
+    def _call_debugger(self, name: str, *arguments: Any) -> Any:
+        """Call a method of the current debug session."""
+        return getattr(self.debugger, name)(*arguments)
 
     def call_for_debugger(self, argv: list[bytes]) -> None:
         """Run a command that the debugging client entered, as redis.call does. Raises ScriptFailure."""

@@ -102,7 +102,8 @@ def is_valid_name(name: bytes) -> bool:
 class FunctionStore:
     """The function libraries of one server."""
 
-    def __init__(self, make_engine: Callable[[FunctionStore], LuaEngine]) -> None:
+    def __init__(self, make_engine: Callable[[Callable[..., None]], LuaEngine]) -> None:
+        """``make_engine`` gets :meth:`register`."""
         self._make_engine = make_engine
         self._engine: LuaEngine | None = None
         self.current = Collection()
@@ -114,7 +115,7 @@ class FunctionStore:
     def engine(self) -> LuaEngine:
         """The interpreter of all libraries, created on first use."""
         if self._engine is None:
-            self._engine = self._make_engine(self)
+            self._engine = self._make_engine(self.register)
         return self._engine
 
     @property
@@ -189,7 +190,7 @@ class FunctionStore:
 
     # redis.register_function ------------------------------------------------------------------------------------------
 
-    def register(self, arguments: tuple[Any, ...]) -> None:
+    def register(self, *arguments: Any) -> None:
         """Register a function; called by a library that is being loaded. Raises ScriptFailure."""
         library = self._loading
         if library is None:
