@@ -5,8 +5,8 @@
 local support = ...
 local floor, frexp = math.floor, math.frexp
 local format, sub = string.format, string.sub
-local select, tonumber, type, upper = select, tonumber, type, string.upper
-local fail_type, guard = support.fail_type, support.guard
+local select, type, upper = select, type, string.upper
+local both, check_number, guard = support.both, support.check_number, support.guard
 
 setfenv(1, {})
 
@@ -16,15 +16,7 @@ local MAGIC = 6755399441055744
 
 -- Returns the 32 bits of an argument as a number.
 local function bits_of(value, position, count)
-    local number
-    if type(value) == "number" then
-        number = value
-    else
-        number = type(value) == "string" and tonumber(value) or nil
-        if not number then
-            fail_type("number", value, position, count)
-        end
-    end
+    local number = type(value) == "number" and value or check_number(value, position, count)
     local sum = number + MAGIC
     if sum >= 2 ^ 52 and sum < 2 ^ 53 then
         return sum % TWO32
@@ -38,30 +30,6 @@ end
 
 local function signed(bits)
     return bits < 2 ^ 31 and bits or bits - TWO32
-end
-
--- AND of two hexadecimal digits. The other operations are derived from it.
-local BOTH = {}
-for a = 0, 15 do
-    for b = 0, 15 do
-        local both = 0
-        for bit = 0, 3 do
-            if floor(a / 2 ^ bit) % 2 == 1 and floor(b / 2 ^ bit) % 2 == 1 then
-                both = both + 2 ^ bit
-            end
-        end
-        BOTH[a * 16 + b] = both
-    end
-end
-
-local function both(a, b)
-    local result, weight = 0, 1
-    while a > 0 and b > 0 do
-        local a_digit, b_digit = a % 16, b % 16
-        result = result + BOTH[a_digit * 16 + b_digit] * weight
-        a, b, weight = (a - a_digit) / 16, (b - b_digit) / 16, weight * 16
-    end
-    return result
 end
 
 local function fold(name, combine)

@@ -11,7 +11,7 @@ local bytes_of_32, bytes_of_double, bytes_of_float = support.bytes_of_32, suppor
 local double_of_bytes, float_of_bytes = support.double_of_bytes, support.float_of_bytes
 local check_number, check_string, guard = support.check_number, support.check_string, support.guard
 local fail, fail_argument = support.fail, support.fail_argument
-local optional_integer = support.optional_integer
+local both, optional_integer = support.both, support.optional_integer
 local MOST_SLOTS = support.MOST_SLOTS
 
 setfenv(1, {})
@@ -64,18 +64,6 @@ local function next_option()
         return option, size
     end
     return option, SIZES[option] or 0
-end
-
--- Returns the bitwise AND of two small numbers.
-local function both(a, b)
-    local result, weight = 0, 1
-    while a > 0 and b > 0 do
-        if a % 2 == 1 and b % 2 == 1 then
-            result = result + weight
-        end
-        a, b, weight = floor(a / 2), floor(b / 2), weight * 2
-    end
-    return result
 end
 
 -- Returns the number of padding bytes before an element. As in Redis, sizes are treated as powers of two even if they

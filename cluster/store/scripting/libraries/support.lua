@@ -103,8 +103,6 @@ local function fail_type(wanted, value, position, count)
     fail_argument(position, format("%s expected, got %s", wanted, position > count and "no value" or type(value)))
 end
 
-support.fail_type = fail_type
-
 -- luaL_checklstring.
 function support.check_string(value, position, count)
     if type(value) == "string" then
@@ -138,8 +136,6 @@ local function to_int64(number)
     return -2 ^ 63
 end
 
-support.to_int64 = to_int64
-
 -- luaL_checkinteger.
 function support.check_integer(value, position, count)
     return to_int64(check_number(value, position, count))
@@ -157,6 +153,33 @@ end
 function support.to_int32(integer)
     local low = integer % 2 ^ 32
     return low < 2 ^ 31 and low or low - 2 ^ 32
+end
+
+-- Bits -----------------------------------------------------------------------------------------------------------
+
+-- AND of two hexadecimal digits.
+local BOTH = {}
+for a = 0, 15 do
+    for b = 0, 15 do
+        local both = 0
+        for bit = 0, 3 do
+            if floor(a / 2 ^ bit) % 2 == 1 and floor(b / 2 ^ bit) % 2 == 1 then
+                both = both + 2 ^ bit
+            end
+        end
+        BOTH[a * 16 + b] = both
+    end
+end
+
+-- Returns the AND of two numbers that are not negative. The other bit operations are derived from it.
+function support.both(a, b)
+    local result, weight = 0, 1
+    while a > 0 and b > 0 do
+        local a_digit, b_digit = a % 16, b % 16
+        result = result + BOTH[a_digit * 16 + b_digit] * weight
+        a, b, weight = (a - a_digit) / 16, (b - b_digit) / 16, weight * 16
+    end
+    return result
 end
 
 -- Numbers as bytes, highest first --------------------------------------------------------------------------------
