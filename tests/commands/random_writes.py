@@ -84,9 +84,7 @@ _COUNTS: Final = ("numkeys", "numfields", "numids")
 def _syntaxes(row: Command) -> list[Argument]:
     """Return the documentation of a command in each mode, since a mode may accept the options of another."""
     docs = [row.declaration.docs or docs_of(mode).get(row.name.decode(), {}) for mode in COMPAT_MODES]
-    return [
-        {**doc, "arguments": [*doc["arguments"], *row.declaration.arguments]} for doc in docs if doc.get("arguments")
-    ]
+    return [doc for doc in docs if doc.get("arguments")]
 
 
 def _examples() -> dict[bytes, list[Request]]:

@@ -138,12 +138,9 @@ def _encode_docs(row: Command, subrows: tuple[Command, ...], proto: Encoder, com
 
 def _doc_of(row: Command, subrows: tuple[Command, ...], docs: dict[str, Any]) -> Any | None:
     """Return the documentation of a row: recorded, or given where its handler is declared."""
-    declaration = row.declaration
-    record = declaration.docs or docs.get(row.name.decode())
+    record = row.declaration.docs or docs.get(row.name.decode())
     if record is None:
         return None
-    if declaration.arguments:
-        record = {**record, "arguments": [*record.get("arguments", ()), *declaration.arguments]}
     if row.subcommands is None:
         return record
     subdocs = {subrow.name.decode(): _doc_of(subrow, (), docs) for subrow in subrows}

@@ -90,7 +90,6 @@ class Declaration(NamedTuple):
     flags: tuple[int, ...] = ()
     channels: ChannelArguments | None = None
     find_keys: KeyFinder | None = None
-    arguments: tuple[dict[str, Any], ...] = ()
     metadata: Metadata | None = None
     docs: dict[str, Any] | None = None
 
@@ -256,28 +255,18 @@ def command(
     *flags: int,
     channels: ChannelArguments | None = None,
     find_keys: KeyFinder | None = None,
-    arguments: tuple[dict[str, Any], ...] = (),
     metadata: Metadata | None = None,
-    docs: dict[str, Any] | None = None,
 ) -> Callable[[Handler], Handler]:
     """Declare the handler of the command ``name``, in lower case; ``container|subcommand`` for a subcommand.
 
     ``flags``: flags that COMMAND INFO does not show. ``channels``: the arguments that are channels. ``find_keys``:
-    finds the keys of a command whose key specs are incomplete or search for a keyword. ``arguments``: arguments that
-    Redis 7.0 does not have, for COMMAND DOCS.
-    ``metadata``: for a command that is not recorded. ``docs``: replaces the recorded reply of COMMAND DOCS.
+    finds the keys of a command whose key specs are incomplete or search for a keyword. ``metadata``: for a command that
+    is not recorded.
     """
 
     def register(handler: Handler) -> Handler:
-        _declarations[name] = Declaration(
-            handler,
-            flags,
-            channels=channels,
-            find_keys=find_keys,
-            arguments=arguments,
-            metadata=metadata,
-            docs=docs if metadata is None else metadata.docs,
-        )
+        docs = None if metadata is None else metadata.docs
+        _declarations[name] = Declaration(handler, flags, channels, find_keys, metadata, docs)
         return handler
 
     return register

@@ -12,7 +12,7 @@ from cluster.store.keyspace.hashes import HashValue
 from cluster.store.sessions import registry
 from cluster.store.sessions.key_positions import keys_of
 from cluster.store.sessions.metadata import Metadata, key_range
-from cluster.store.sessions.registry import Flag, command, load_command_table, read_records
+from cluster.store.sessions.registry import command, load_command_table, read_records
 from cluster.store.sessions.session import Session
 from tests.support.added_commands import added_commands
 from tests.support.servers import REPOSITORY
@@ -108,17 +108,6 @@ def test_rules_name_it_and_its_categories(client: HarnessClient) -> None:
     client.ask("ACL", "SETUSER", "u", "+hfieldtime")
     assert client.ask("ACL", "DRYRUN", "u", "hfieldtime", "h", "FIELDS", "1", "a") == b"+OK\r\n"
     assert b"no permissions" in client.ask("ACL", "DRYRUN", "u", "hfieldtime", "x", "FIELDS", "1", "a")
-
-
-def test_an_option_of_a_later_version_is_told_beside_the_handler(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(registry, "_declarations", dict(registry._declarations))
-    handler = load_command_table(REDIS_7_0).by_name[b"ping"].handler
-    assert handler is not None
-    twice = {"name": "twice", "type": "pure-token", "token": "TWICE"}
-    command("ping", Flag.ALLOWED_WHEN_SUBSCRIBED, arguments=(twice,))(handler)
-    with ServerHarness() as bench:
-        docs = bench.connect().ask("COMMAND", "DOCS", "ping")
-    assert docs.index(b"message") < docs.index(b"TWICE")
 
 
 def test_the_start_fails_for_what_nobody_could_call(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -116,9 +116,7 @@ class Grammar:
         self._name = name
         self._sha1 = script_sha1
         self._arguments: list[Argument] = (
-            [_argument_of(word) for word in _SYNTAX[name].split()]
-            if name in _SYNTAX
-            else [*docs.get("arguments", ()), *row.declaration.arguments]
+            [_argument_of(word) for word in _SYNTAX[name].split()] if name in _SYNTAX else docs.get("arguments", [])
         )
         self._keywords = sorted(set(_tokens(self._arguments)))
         self._rng = Random(0)
