@@ -290,12 +290,9 @@ class ListValue:
 
     # By position ----------------------------------------------------------------------------------------------
 
-    def set(self, index: int, element: bytes) -> bool:
-        """Replace the element at ``index``; return False if there is none. A negative index counts from the right."""
-        found = self._locate(index)
-        if found is None:
-            return False
-        node, offset, number = found
+    def set(self, index: int, element: bytes) -> None:
+        """Replace the element at ``index``, which must exist."""
+        node, offset, number = self._locate(index)
         elements = _unpack(node)
         self._text_bytes += len(element) - len(elements[offset])
         elements[offset] = element
@@ -305,7 +302,6 @@ class ListValue:
                 nodes[self._open] = _packed_again(nodes[self._open])
             nodes[number] = elements
             self._open = number
-        return True
 
     def slice(self, start: int, stop: int) -> list[bytes]:
         """Return the elements from ``start`` up to ``stop``, exclusive. Neither may be negative."""
@@ -357,13 +353,8 @@ class ListValue:
             self._ends_at = list(accumulate(self._sizes or ()))
         return self._ends_at
 
-    def _locate(self, index: int) -> tuple[Node, int, int | None] | None:
+    def _locate(self, index: int) -> tuple[Node, int, int | None]:
         """Find an element; return its node, its position there and the node's number (None for one of the two ends)."""
-        size = len(self)
-        if index < 0:
-            index += size
-        if not 0 <= index < size:
-            return None
         head_size = len(self._head)
         if index < head_size:
             return self._head, head_size - 1 - index, None
@@ -398,11 +389,10 @@ class ListValue:
 
     def insert(self, index: int, element: bytes) -> None:
         """Insert an element so that it gets this index, which is at most the length."""
-        found = self._locate(index)
-        if found is None:
+        if index >= len(self):
             self.push_right([element])
             return
-        node, offset, number = found
+        node, offset, number = self._locate(index)
         elements = _unpack(node)
         elements.insert(offset + (elements is self._head), element)
         self._text_bytes += len(element)

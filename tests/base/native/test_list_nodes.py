@@ -80,7 +80,8 @@ def test_the_garbage_collector_does_not_visit_the_nodes_with_long_elements(monke
     value = ListValue.of(texts)
 
     assert [one for one in gc.get_referrers(texts[len(texts) // 2]) if one is not texts] == []
-    assert value.set(500, texts[500]) and value.remove(texts.pop(700), 1) == 1
+    value.set(500, texts[500])
+    assert value.remove(texts.pop(700), 1) == 1
     assert [value.pop_left() for _ in range(len(value))] == texts
 
 

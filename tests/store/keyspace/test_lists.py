@@ -53,8 +53,10 @@ _steps = st.lists(
 def act(value: ListValue, step: tuple[Any, ...]) -> Any:
     """Do an operation on the value."""
     name, *arguments = step
-    if name in ("pop_left", "pop_right") and not value:
+    if name in ("pop_left", "pop_right", "set") and not value:
         return None
+    if name == "set":
+        arguments[0] %= len(value)
     if name == "insert":
         arguments[0] %= len(value) + 1
     return getattr(value, name)(*arguments)
@@ -87,11 +89,8 @@ def expect(model: list[bytes], step: tuple[Any, ...]) -> Any:
             taken = model[::-1][:count]
             del model[max(len(model) - count, 0) :]
             return taken
-        case ("set", index, element):
-            if not -len(model) <= index < len(model):
-                return False
-            model[index] = element
-            return True
+        case ("set", index, element) if model:
+            model[index % len(model)] = element
         case ("slice", start, stop):
             return model[start:stop]
         case ("trim", start, stop):
@@ -114,9 +113,9 @@ def test_does_what_a_plain_list_does(initial: list[bytes], steps: list[tuple[Any
     for step in steps:
         if step == ("copy",):
             original, value = value, value.copy()
+            original.push_right([b"other"])
             original.set(0, b"other")
             original.set(len(original) // 2, b"other")
-            original.push_right([b"other"])
         else:
             assert act(value, step) == expect(model, step), step
         assert list(value) == model
@@ -205,10 +204,10 @@ def test_only_the_node_that_was_changed_last_stays_unpacked() -> None:
     value = ListValue.of(list(model))
     for index in (500, 501, 900, 1400, 500):
         model[index] = b"changed"
-        assert value.set(index, b"changed")
+        value.set(index, b"changed")
         assert list(value) == model
     assert [type(node) for node in value._nodes or ()].count(list) == 1
     value.drop_left(700)
-    assert value.set(600, b"again")
+    value.set(600, b"again")
     model[1300] = b"again"
     assert list(value) == model[700:]
