@@ -65,7 +65,6 @@ class AccessControl(Checker):
     # Users --------------------------------------------------------------------------------------------------
 
     def find(self, name: bytes) -> User | None:
-        """Return the user with this name, or None."""
         return self._users.get(name)
 
     def users(self) -> list[User]:

@@ -271,7 +271,6 @@ class Group:
         """The rank of the next released entry; -1 if it is unknown."""
 
     def add_consumer(self, name: bytes, now_ms: int) -> Consumer:
-        """Create a consumer and return it."""
         self.consumers = with_room(self.consumers)
         consumer = self.consumers[name] = Consumer(name, now_ms)
         self._name_bytes += len(name)
@@ -301,7 +300,6 @@ class Group:
         return pending
 
     def set_time(self, pending: Pending, delivered_ms: int) -> None:
-        """Set the delivery time of a pending entry."""
         self.pending.set_time(pending, delivered_ms)
         if self._next_rank >= 0 and pending.is_released():
             self._next_rank = max(self._next_rank, delivered_ms + 1)
@@ -341,7 +339,6 @@ class Group:
         return True
 
     def copy(self) -> Group:
-        """Return an independent copy."""
         other = Group(self.last_id, self.entries_read)
         for name, consumer in self.consumers.items():
             other.add_consumer(name, consumer.seen_ms).active_ms = consumer.active_ms
@@ -353,6 +350,5 @@ class Group:
         return other
 
     def memory_bytes(self) -> int:
-        """Return the memory that the group needs."""
         consumers = _CONSUMER_BYTES * len(self.consumers) + self._name_bytes
         return _GROUP_BYTES + consumers + _PENDING_BYTES * len(self.pending)

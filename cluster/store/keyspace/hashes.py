@@ -72,7 +72,6 @@ class HashValue:
         return count != before
 
     def get(self, field: bytes) -> bytes | None:
-        """Return the value of a field, or None."""
         return self.fields.get(field)
 
     def remove(self, field: bytes) -> bool:
@@ -110,7 +109,6 @@ class HashValue:
         return other
 
     def mix_into_digest(self, digest: bytes) -> bytes:
-        """Add the hash to a digest of the data set."""
         digest = mix(digest, _HASH_TYPE)
         for field, text in self.fields.items():
             digest = xor(digest, mix(mix(EMPTY_DIGEST, field), text))

@@ -102,7 +102,6 @@ def make_dense(content: bytearray) -> None:
 
 
 def mark_stale(content: bytearray) -> None:
-    """Mark the cached cardinality as stale."""
     content[15] |= _STALE
 
 
@@ -206,7 +205,6 @@ def cached_cardinality(content: bytes | bytearray) -> int | None:
 
 
 def cache_cardinality(content: bytearray, cardinality: int) -> None:
-    """Store the cardinality in the cache."""
     content[8:16] = cardinality.to_bytes(8, "little")
 
 

@@ -121,7 +121,6 @@ class ListValue:
 
     @classmethod
     def of(cls, elements: Iterable[bytes]) -> ListValue:
-        """Create a list of these elements."""
         value = cls()
         value.push_right(elements if isinstance(elements, list) else list(elements))
         return value
@@ -542,7 +541,6 @@ class ListValue:
         return other
 
     def mix_into_digest(self, digest: bytes) -> bytes:
-        """Add the list to a digest of the data set."""
         digest = mix(digest, _LIST_TYPE)
         for element in self:
             digest = mix(digest, element)

@@ -252,7 +252,6 @@ class SetValue:
         return other
 
     def mix_into_digest(self, digest: bytes) -> bytes:
-        """Add the set to a digest of the data set."""
         digest = mix(digest, _SET_TYPE)
         for member in self:
             digest = xor(digest, member)

@@ -97,7 +97,6 @@ class SortedSetValue:
         return SortedSetValue(self.scores.copy(), self.is_compact)
 
     def mix_into_digest(self, digest: bytes) -> bytes:
-        """Add the sorted set to a digest of the data set."""
         digest = mix(digest, _ZSET_TYPE)
         for member, score in self.scores.items():
             digest = xor(digest, mix(mix(EMPTY_DIGEST, member), b"%.17g" % score))

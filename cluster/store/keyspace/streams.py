@@ -150,7 +150,6 @@ class StreamValue:
         return node
 
     def add_group(self, name: bytes, group: Group) -> Group:
-        """Add a consumer group and return it."""
         self.groups = with_room(self.groups)
         self.groups[name] = group
         return group

@@ -129,7 +129,6 @@ class Manifest:
 
 
 def manifest_name(filename: str) -> str:
-    """Return the name of the manifest for the append-only file ``filename``."""
     return f"{filename}.manifest"
 
 

@@ -94,7 +94,6 @@ def intset_array_layout(members: array[int], compress_up_to: int) -> Layout:
 
 
 def hash_layout(fields: AnyMembers[bytes], compact: bool, compress_up_to: int) -> Layout:
-    """Lay out a hash."""
     items = chain.from_iterable(fields.items())
     if compact:
         return RdbType.HASH_LISTPACK, string_pieces(encode_listpack(items), compress_up_to)

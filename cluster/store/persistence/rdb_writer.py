@@ -109,7 +109,6 @@ class RdbWriter:
             self.flush()
 
     def flush(self) -> None:
-        """Write the buffered data."""
         if not self._parts:
             return
         chunk = self._parts[0] if len(self._parts) == 1 else b"".join(self._parts)

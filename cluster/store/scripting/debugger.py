@@ -326,7 +326,6 @@ class DebugSession:
     # Output -------------------------------------------------------------------------------------------------------
 
     def log(self, text: bytes) -> None:
-        """Add a line to the output."""
         self._logs.append(text)
 
     def log_value(self, text: bytes) -> None:
@@ -340,7 +339,6 @@ class DebugSession:
             self.log(text)
 
     def log_frame(self, is_innermost: bool, name: bytes | None, line: int) -> None:
-        """Add a stack frame to the output."""
         self.log(b"%b %b:" % (b"In" if is_innermost else b"From", b"top level" if name is None else name))
         self._log_line(line)
 

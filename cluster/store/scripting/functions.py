@@ -67,7 +67,6 @@ class Collection:
             self.functions[function.name.lower()] = function
 
     def unlink(self, library: Library) -> None:
-        """Remove a library."""
         del self.libraries[library.name]
         for function in library.functions.values():
             self.functions.pop(function.name.lower(), None)

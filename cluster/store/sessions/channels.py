@@ -69,7 +69,6 @@ class Subscriptions:
         """True if the client subscribed to Sentinel events without authenticating. The channel table omits it."""
 
     def count(self, kind: ChannelKind) -> int:
-        """Return the number of subscriptions of a kind."""
         return len(self.names[kind])
 
 
