@@ -205,7 +205,10 @@ def _set_down_after(_ctx: Context, master: Master, values: list[str]) -> None:
 
 
 def _number(attribute: str, low: int = 1) -> Callable[[Context, Master, list[str]], None]:
-    return lambda _ctx, master, values: setattr(master, attribute, _integer(values[0], low))
+    def set_number(_ctx: Context, master: Master, values: list[str]) -> None:
+        setattr(master, attribute, _integer(values[0], low))
+
+    return set_number
 
 
 def _script(attribute: str, what: bytes) -> Callable[[Context, Master, list[str]], None]:

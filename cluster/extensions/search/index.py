@@ -121,7 +121,10 @@ class Index:
     # Reading ------------------------------------------------------------------------------------------------
 
     def search(
-        self, query: Query, admits: Callable[[bytes], bool] | None = None, check_time: Callable[[], object] = lambda: 0
+        self,
+        query: Query,
+        admits: Callable[[bytes], bool] | None = None,
+        check_time: Callable[[], object] = lambda: None,
     ) -> Work[Hits]:
         """Return the documents that match, as far as ``admits`` accepts their keys. Raises CommandError."""
         hits = Hits(self, query, admits, check_time)

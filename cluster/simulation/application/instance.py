@@ -25,8 +25,9 @@ class AppInstance(ApplicationHost):
         super().__init__(run, network, name, number)
         self._main = main
         self.on_yield: Callable[[object], None] = lambda _value: None
+        """Called in the instance's thread with each value that ``main`` yields."""
         self.on_return: Callable[[object], None] = lambda _value: None
-        """Called in the instance's thread with each value that ``main`` yields, and with one it returns, if any."""
+        """Called in the instance's thread with the value that ``main`` returns, unless that is None."""
         self.on_finish: Callable[[], None] = lambda: None
         """Called when ``main`` has returned or raised."""
         self.has_finished = False

@@ -12,9 +12,8 @@ import socket
 import sys
 import traceback
 import uuid
-from collections.abc import Callable
-from typing import Any, Final, cast
-from unittest import mock
+from collections.abc import Callable, Iterator
+from typing import Any, Final
 
 from cluster.simulation.application.names import Patches, around, instead
 from cluster.simulation.application.scheduling import ApplicationThread
@@ -23,10 +22,15 @@ _LAST_TIMES: Final = ("_last_timestamp", "_last_timestamp_v6", "_last_timestamp_
 """The globals with which ``uuid`` keeps its times from going back."""
 
 
-def fresh_uuids() -> contextlib.AbstractContextManager[object]:
+@contextlib.contextmanager
+def fresh_uuids() -> Iterator[None]:
     """Let ``uuid`` forget the times of the real process and of earlier runs."""
-    cleared: dict[str, Any] = {name: None for name in _LAST_TIMES if hasattr(uuid, name)}
-    return cast(contextlib.AbstractContextManager[object], mock.patch.multiple(uuid, **cleared))
+    before = {name: value for name, value in vars(uuid).items() if name in _LAST_TIMES}
+    vars(uuid).update(dict.fromkeys(before))
+    try:
+        yield
+    finally:
+        vars(uuid).update(before)
 
 
 def _entropy(thread: ApplicationThread) -> random.Random:

@@ -218,12 +218,8 @@ def test_every_query_finds_what_a_scan_finds(seed: int) -> None:
         assert [(key, hits.distances(key)[b"d"]) for key in hits.keys()] == nearest, text  # noqa: SIM118
     for key in list(index.keys()):
         index.remove(key)
-    assert (index.memory_bytes, len(index.vocabulary.field_counts), index.record_count, len(index)) == (
-        empty_bytes,
-        0,
-        0,
-        0,
-    )
+    assert index.memory_bytes == empty_bytes
+    assert (len(index.vocabulary.field_counts), index.record_count, len(index)) == (0, 0, 0)
 
 
 @pytest.mark.usefixtures("small_pieces")
