@@ -105,7 +105,7 @@ def strtod(text: bytes) -> float | None:
     try:
         value = float.fromhex(text.decode()) if b"x" in text or b"X" in text else float(text)
     except OverflowError:  # Python raises it before it has read the whole text.
-        if not re.fullmatch(rb"(?i)\s*[+-]?0x[0-9a-f.]+(p[+-]?[0-9]+)?", text):
+        if not re.fullmatch(rb"(?i)\s*[+-]?0x[0-9a-f]*(\.[0-9a-f]*)?(p[+-]?[0-9]+)?", text):
             return None
         return -math.inf if text.lstrip().startswith(b"-") else math.inf
     except ValueError:

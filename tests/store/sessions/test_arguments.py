@@ -14,3 +14,8 @@ def test_strtod_reads_an_overflowing_hexadecimal_number_as_infinity(text):
 def test_read_double_refuses_text_after_an_overflowing_number(text):
     assert strtod(text) is None
     assert read_double(text) is None
+
+
+def test_strtod_refuses_a_second_point_after_an_overflowing_number():
+    assert strtod(b"0x" + b"f" * 300 + b".1") == math.inf
+    assert strtod(b"0x" + b"f" * 300 + b".1.2") is None
