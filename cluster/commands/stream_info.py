@@ -85,9 +85,13 @@ def xinfo_stream(client: Session, argv: list[bytes]) -> bytes:
 def _parse_full(argv: list[bytes]) -> int:
     """Parse FULL [COUNT count] and return the count, 0 for all. Raises CommandError."""
     options = argv[3:]
-    if len(options) not in (1, 3) or [word.upper() for word in options[:2]] not in ([b"FULL"], [b"FULL", b"COUNT"]):
+    if len(options) not in (1, 3) or options[0].upper() != b"FULL":
         raise errors.subcommand_syntax_error(argv[0], argv[1])
-    count = parse_integer(options[2]) if len(options) == 3 else _FULL_COUNT
+    if len(options) == 1:
+        return _FULL_COUNT
+    if options[1].upper() != b"COUNT":
+        raise errors.subcommand_syntax_error(argv[0], argv[1])
+    count = parse_integer(options[2])
     return count if count >= 0 else _FULL_COUNT
 
 

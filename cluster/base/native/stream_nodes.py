@@ -64,13 +64,18 @@ def _radix_nodes(ids: list[int]) -> int:
     for fork in (*forks, -1):  # After the last key, all forks close up to the root.
         below = _ID_BYTES
         while open_forks[-1] > fork:
-            count += below - open_forks[-1] > 1
+            count += _branch_nodes(open_forks[-1], below)
             below = open_forks.pop()
-        count += below - fork > 1
+        count += _branch_nodes(fork, below)
         if open_forks[-1] != fork:
             count += 1
             open_forks.append(fork)
     return count
+
+
+def _branch_nodes(fork: int, below: int) -> int:
+    """Return 1 if a branch has bytes between a fork and the next fork or end below it, else 0."""
+    return 1 if below - fork > 1 else 0
 
 
 class StreamNode:
