@@ -7,15 +7,12 @@ file was edited or could not be saved. Once all nodes have the same password, th
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cluster.gossip.transport.auth_failures import OTHER_PASSWORD
 from cluster.gossip.transport.member_keys import SUFFIX, MemberKeys
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import NODES_CONF, Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 _REFUSAL: Final = re.compile(rf"bus to ([\d.]+):\d+: {re.escape(OTHER_PASSWORD)}")
 
@@ -23,8 +20,7 @@ _REFUSAL: Final = re.compile(rf"bus to ([\d.]+):\d+: {re.escape(OTHER_PASSWORD)}
 class BusKeys(Rule):
     """The checker of the members' keys."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._edited: set[Node] = set()
 
     def before_start(self, node: Node) -> None:

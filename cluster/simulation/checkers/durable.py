@@ -9,7 +9,7 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.extensions.durability.records import MessageKind, decode_shard_message
 from cluster.extensions.durability.shard import MODULE_ID
@@ -21,9 +21,6 @@ from cluster.simulation.machines.node import NODES_CONF, Node
 from cluster.simulation.system.files import OpenFile
 from cluster.simulation.system.network import Endpoint
 from cluster.store.persistence.aof_adapter import AofState
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 _ACKNOWLEDGED_TERM: Final = re.compile(rb"DURABLE\r\n\$\d+\r\n[0-9a-f]{40} (\d+) ")
 _SAVED_VOTE: Final = re.compile(r"durableShard \d;(?P<term>\d+);\d;(?P<chosen>\w*);")
@@ -39,8 +36,7 @@ class Term(NamedTuple):
 class DurableElections(Rule):
     """The masters and the votes of all terms."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._masters: dict[Term, tuple[Node, int]] = {}
         """The master of each term, and the time of its election."""
         self._votes: dict[tuple[Term, str], str] = {}

@@ -15,17 +15,14 @@ from __future__ import annotations
 import re
 import struct
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Header, Message, MessageFlags, MessageType
 from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import NODES_CONF, Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.clients.items import Item
-    from cluster.simulation.world import World
 
 _CURRENT_EPOCH: Final = struct.Struct(">16xQ")
 """The field in the header of any packet. To decode all packets would take a tenth of the time."""
@@ -53,8 +50,7 @@ def _is_manual(request: Header) -> bool:
 class Elections(Rule):
     """The checker of requests, votes and winners."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self.winners: list[Node] = []
         self.voters: dict[tuple[Node, int], set[Node]] = defaultdict(set)
         """The masters that have voted for each candidate in an epoch."""

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cluster.gossip.failure_detection.extensions.crashes import UNANSWERED_MS
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 _PFAIL: Final = re.compile(r"\*\*\* NODE (?P<id>\w+) possibly failing(: (?P<early_reason>.*))?")
 """A node suspects another. The line has a reason only if the node timeout has not passed yet."""
@@ -25,8 +22,7 @@ _CLOCK_SPEED_MAX: Final = 1.1
 class FailureQuorum(Rule):
     """A node is flagged FAIL only after a majority of masters has suspected it."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self.last_report_ms: dict[str, int] = {}
         """The last time at which any node has suspected each node id, or was told that it has failed."""
         self._reporters: dict[str, set[Node]] = defaultdict(set)
@@ -75,8 +71,7 @@ class CrashDetection(Rule):
     first refusal. All three excuse a wrong inference.
     """
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self.suspected_early_ms: dict[Node, int] = {}
         """The last time at which each node was suspected before the node timeout, although it was running."""
         self._gone_since_ms: dict[Node, int] = {}
@@ -140,8 +135,7 @@ class FailoverCause(Rule):
     elections.py calls this rule for each candidate and each winner, unless an operator has requested the failover.
     """
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._master_back_since_ms: dict[Node, int] = {}
         """The replicas that still flag their master as FAIL although it serves, and since when it does."""
 

@@ -8,14 +8,11 @@ handover and an early failover need a request, and with ``failover-behavior redi
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cluster.simulation.checkers.roles import FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 IN_SYNC_MS: Final = 250
 """A link that ends so long before the replica notices the crash still counts."""
@@ -29,8 +26,7 @@ _WON: Final = "Failover election won"
 class FastFailovers(Rule):
     """The checker of failovers before the node timeout."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._unlinked: dict[Node, int] = {}
         """The time since which each server has had no link to a master."""
         self._snapshots_ms: dict[Node, int] = {}

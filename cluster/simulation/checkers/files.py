@@ -26,7 +26,7 @@ from __future__ import annotations
 
 from collections import deque
 from fnmatch import fnmatch
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
@@ -38,9 +38,6 @@ from cluster.simulation.clients.items import Item, with_absence
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.disk import Inode
 from cluster.store.persistence.aof_adapter import AofState
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 NO_GUARANTEE: Final = -1
 """The lower bound for a file whose content is not in the state history."""
@@ -213,8 +210,7 @@ class SnapshotBound:
 class FileChecker(Rule):
     """The state histories and the lower bounds of all servers."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._state_histories: dict[Node, StateHistory] = {}
         self._logs: dict[Node, LogBounds] = {}
         self._snapshots: dict[Node, SnapshotBound] = {}

@@ -11,16 +11,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import Versions, has_later_write
 from cluster.simulation.clients.connection import Connection, Reply
 from cluster.simulation.clients.items import Expiring, Value
 from cluster.simulation.machines.node import NODES_CONF, PORT, Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 DEFINITIONS_FILE: Final = f"{NODES_CONF}.indexes"
 _DROPS: Final = (b"ft.dropindex", b"flushall", b"flushdb")
@@ -54,8 +51,7 @@ def _drops_on(node: Node) -> int:
 class Indexes(Rule):
     """The checker of the indexes in SCHEMAS. It is the only rule that sends requests."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._settled: set[str] = set()
         self._keepers: set[Node] = set()
         """The nodes of a cluster whose files have the settled definitions."""

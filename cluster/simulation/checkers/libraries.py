@@ -11,7 +11,7 @@ After convergence, each replica has its master's libraries.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import has_later_write
@@ -19,10 +19,7 @@ from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.cli import Cli
 from cluster.simulation.machines.node import NODES_CONF, Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.system.network import Endpoint
-    from cluster.simulation.world import World
+from cluster.simulation.system.network import Endpoint
 
 FUNCTIONS_FILE: Final = f"{NODES_CONF}.functions"
 _CHANGE: Final = re.compile(rb"FUNCTION\r\n\$\d+\r\n(LOAD|RESTORE|DELETE|FLUSH)", re.IGNORECASE)
@@ -47,8 +44,7 @@ def _code_on(node: Node, name: bytes) -> bytes | None:
 class Libraries(Rule):
     """The checker of the libraries that the steps change."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._names: dict[bytes, None] = {}
         self._settled: dict[bytes, Settled] = {}
 

@@ -7,22 +7,17 @@ It also checks that the shard is in the requested mode once any node has answere
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING
 
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.machines.node import Node
 
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
-
 
 class Majorities(Rule):
     """The values that each member has had, and the modes that operators have been promised."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._had: dict[tuple[Node, Item], list[Value]] = defaultdict(list)
         """A member may have lost a value since the commit, so its present data is not enough."""
         self._promises: dict[Node, str] = {}

@@ -10,14 +10,11 @@
 from __future__ import annotations
 
 import itertools
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cluster.extensions.bootstrap.node_info import Stage
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import NODES_CONF, Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 _TAKES_SLOTS: Final = "has lost its disk, and no replica has its data"
 
@@ -25,8 +22,7 @@ _TAKES_SLOTS: Final = "has lost its disk, and no replica has its data"
 class Members(Rule):
     """Checks the nodes that have ``cluster-members``."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._lists: dict[Node, frozenset[object]] = {}
         self._ids: dict[str, Node] = {}
         """All ids that these machines have had."""

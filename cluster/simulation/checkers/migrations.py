@@ -12,7 +12,7 @@ A restarted node may mistake these keys for those of a key-by-key migration only
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import attrs
 
@@ -23,9 +23,6 @@ from cluster.simulation.machines.node import Node
 from cluster.slots import exports, imports
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import FLUSHED
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 _ASKS_TARGET: Final = "Asking the target whether it has the keys."
 _OPENS_SLOT: Final = re.compile(r"I have keys for slot (\d+), but")
@@ -57,8 +54,7 @@ class Grant:
 class Migrations(Rule):
     """The atomic slot migrations of one world."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self.grants: dict[int, Grant] = {}
         self.grant_count = 0
         self.older_than_grant: dict[Node, int] = {}

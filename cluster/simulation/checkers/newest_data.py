@@ -9,20 +9,14 @@ in that answer would then excuse itself.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import DIR, Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 
 class NewestData(Rule):
     """The masters that must refill."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._sources: dict[Node, list[Node]] = {}
         """The replicas of each starting node that no fault has hindered so far."""
 

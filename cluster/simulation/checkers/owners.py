@@ -7,7 +7,7 @@ another shard opens a window only in the cases of ``window_of_migration``.
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from cluster.simulation.checkers.loss_windows import (
     Succession,
@@ -18,9 +18,6 @@ from cluster.simulation.checkers.loss_windows import (
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 
 class Claim(NamedTuple):
@@ -42,8 +39,7 @@ class Owner(NamedTuple):
 class Owners(Rule):
     """The owners of all slots in use."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self.of: dict[int, Owner] = {}
         self.restored: set[Node] = set()
         """The nodes that have started with an operator's files since the world was last at rest."""

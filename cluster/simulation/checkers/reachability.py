@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 from cluster.simulation.system.network import LOSS_DELAY_MS
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 TICKS_MS: Final = 500
 """The time in which a node acts on a change, if network and disks are quick."""
@@ -25,8 +22,7 @@ AFTERMATH_MS: Final = 10_000
 class Reachability(Rule):
     """The connectivity and latency of the cluster bus."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self.propagation_ms = TICKS_MS
         """The time within which a node hears of a change, and acts."""
         self.last_fault_ms = 0

@@ -7,16 +7,12 @@ although it cannot detect older files that an operator has restored. A restart n
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING
 
 import attrs
 
 from cluster.extensions.durability.records import LogIntegrity
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 
 @attrs.define
@@ -34,8 +30,7 @@ class Member:
 class RecoveredState(Rule):
     """Checks the data with which members of durable shards restart."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._members: dict[Node, Member] = defaultdict(Member)
 
     def after_iteration(self, node: Node) -> None:

@@ -6,8 +6,6 @@ convergence, no master has items in another shard's slot, unless that slot was m
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from cluster.simulation.checkers.roles import FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import State
@@ -17,15 +15,11 @@ from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import Node
 
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
-
 
 class ReplicaConsistency(Rule):
     """Compares each server with the first one that reached the same replication id and offset."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._first: dict[tuple[str, int], tuple[Node, State]] = {}
         self._positions: dict[Node, tuple[str, int] | None] = {}
         self._repaired_errors: dict[Node, int] = {}

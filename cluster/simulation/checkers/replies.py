@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import attrs
 
@@ -23,9 +23,6 @@ from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Expiring, Item, Value, with_absence
 from cluster.simulation.machines.node import Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 
 class Window(NamedTuple):
@@ -79,8 +76,7 @@ class Attempt(NamedTuple):
 class Replies(Rule):
     """The checker of the replies to all clients."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self.writes = 0
         self.lost: Counter[str] = Counter()
         """The number of times that an item has lost writes in each window."""

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import attrs
 
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 MANUAL_FAILOVER_MS: Final = 6000
 """A failover on request ends within this time."""
@@ -54,8 +51,7 @@ class Role:
 class Roles(Rule):
     """The roles of all servers."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._roles: dict[Node, Role] = defaultdict(Role)
         self.migrated_ms: dict[Node, int] = {}
         """The time at which each replica has last migrated to an orphaned master."""

@@ -22,6 +22,10 @@ class Rule:
 
     def __init__(self, world: World) -> None:
         self.world = world
+        self._init_state()
+
+    def _init_state(self) -> None:
+        """Create the attributes in which the rule records what it has seen."""
 
     # -- processes --------------------------------------------------------------------------------------
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 import attrs
 
@@ -20,9 +20,6 @@ from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.sentinel import Sentinel
 from cluster.simulation.system.network import Endpoint
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 _VOTE: Final = re.compile(rb"\*3\r\n:[01]\r\n\$40\r\n(\w{40})\r\n:(\d+)\r\n")
 """The answer to SENTINEL IS-MASTER-DOWN-BY-ADDR with a candidate and an epoch."""
@@ -46,8 +43,7 @@ class Voter:
 class SentinelElections(Rule):
     """The elections of all Sentinels."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self.leaders: dict[int, Sentinel] = {}
         """The elected Sentinel of each epoch."""
         self.choices: dict[Node, Literal["failover", "last resort"]] = {}

@@ -10,21 +10,15 @@ unresponsive. Such a master must stop when it is replaced. See docs/how-it-works
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 
 class Service(Rule):
     """Checks the writes that a master accepts while it is partitioned or already replaced."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._warned_ms: dict[Node, int] = {}
         """The masters that are warned, each with the time since which it has been so without a break."""
         self._unheard: set[Node] = set()

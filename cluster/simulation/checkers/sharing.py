@@ -7,15 +7,12 @@ node accepts the password of a user whose deletion was acknowledged, unless ever
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from cluster.extensions.sharing.messages import decode_file
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import NODES_CONF, Node
 from cluster.store.acl.file import users_text
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 USERS_FILE: Final = f"{NODES_CONF}.users"
 PASSWORD: Final = b"first"
@@ -25,8 +22,7 @@ PASSWORD: Final = b"first"
 class Sharing(Rule):
     """The checker of the shared records."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self.deleted: set[bytes] = set()
         """The users whose deletion a node of the cluster has acknowledged."""
 

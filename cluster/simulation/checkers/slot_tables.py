@@ -10,16 +10,13 @@ successor. After convergence, all masters have different config epochs.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TypeAlias
 
 from cluster.gossip import nodes
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import Node
 from cluster.slots.exports import Export, State
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 KnownNode: TypeAlias = nodes.Node
 """A node's record of another node, or of itself."""
@@ -34,8 +31,7 @@ def _resumes_export(node: Node, slot: int) -> bool:
 class SlotTables(Rule):
     """The checker of changes in the tables, for the slots in use."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._versions: dict[Node, tuple[int, int]] = {}
         self._tables: dict[Node, dict[int, KnownNode | None]] = {}
         self._epochs: dict[Node, dict[KnownNode, int]] = {}

@@ -9,21 +9,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 from cluster.store.replication.replica import Replica, ReplicaState
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 
 class Streams(Rule):
     """The replicas of all servers."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._announced: dict[Node, dict[Replica, tuple[str, int] | None]] = {}
         """The history that each server has named to each of its replicas; None before its answer."""
         self._was_in_sync: dict[Node, bool] = {}

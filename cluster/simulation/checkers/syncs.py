@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import functools
 from collections import defaultdict, deque
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -29,9 +29,6 @@ from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.system.disk import Inode
 from cluster.store.persistence.aof_adapter import AofState
 from cluster.store.persistence.aof_manifest import manifest_name, parse_manifest
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 FSYNC_MS: Final = 2000
 LOG_DIRECTORY: Final = f"{DIR}/appendonlydir"
@@ -109,8 +106,7 @@ class Watch:
 class Syncs(Rule):
     """The comparison of each server's claims with its disk."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._watches: dict[Node, Watch] = defaultdict(Watch)
         self._positions: dict[Item, int] = {}
         """The position of the file at the reply to each item's latest write."""

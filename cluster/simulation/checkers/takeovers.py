@@ -8,15 +8,12 @@ may join another master on its own if that loses a committed write.
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.extensions.durability.records import ShardConfig
 from cluster.simulation.checkers.roles import TAKES_OVER_ALONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
-
-if TYPE_CHECKING:
-    from cluster.simulation.world import World
 
 TIMELY_DELAY_MS: Final = 100
 """With smaller delays, each member that runs can answer the initiator's inquiry in time."""
@@ -34,8 +31,7 @@ class Member(NamedTuple):
 class Takeovers(Rule):
     """Tracks which members each initiator can reach, and checks each takeover and join that a node logs."""
 
-    def __init__(self, world: World) -> None:
-        super().__init__(world)
+    def _init_state(self) -> None:
         self._members: dict[Node, Member] = {}
         self._reached: dict[Node, list[Node]] = {}
         """For each node with a takeover request: the members that it has reached all the time since the request."""
