@@ -18,8 +18,6 @@ _REFUSAL: Final = re.compile(rf"bus to ([\d.]+):\d+: {re.escape(OTHER_PASSWORD)}
 
 
 class BusKeys(Rule):
-    """The checker of the members' keys."""
-
     def _init_state(self) -> None:
         self._edited: set[Node] = set()
 

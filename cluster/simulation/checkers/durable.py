@@ -34,8 +34,6 @@ class Term(NamedTuple):
 
 
 class DurableElections(Rule):
-    """The masters and the votes of all terms."""
-
     def _init_state(self) -> None:
         self._masters: dict[Term, tuple[Node, int]] = {}
         """The master of each term, and the time of its election."""

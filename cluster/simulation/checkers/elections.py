@@ -48,8 +48,6 @@ def _is_manual(request: Header) -> bool:
 
 
 class Elections(Rule):
-    """The checker of requests, votes and winners."""
-
     def _init_state(self) -> None:
         self.winners: list[Node] = []
         self.voters: dict[tuple[Node, int], set[Node]] = defaultdict(set)

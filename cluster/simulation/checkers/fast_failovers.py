@@ -24,8 +24,6 @@ _WON: Final = "Failover election won"
 
 
 class FastFailovers(Rule):
-    """The checker of failovers before the node timeout."""
-
     def _init_state(self) -> None:
         self._unlinked: dict[Node, int] = {}
         """The time since which each server has had no link to a master."""

@@ -42,8 +42,6 @@ def _code_on(node: Node, name: bytes) -> bytes | None:
 
 
 class Libraries(Rule):
-    """The checker of the libraries that the steps change."""
-
     def _init_state(self) -> None:
         self._names: dict[bytes, None] = {}
         self._settled: dict[bytes, Settled] = {}

@@ -20,8 +20,6 @@ _TAKES_SLOTS: Final = "has lost its disk, and no replica has its data"
 
 
 class Members(Rule):
-    """Checks the nodes that have ``cluster-members``."""
-
     def _init_state(self) -> None:
         self._lists: dict[Node, frozenset[object]] = {}
         self._ids: dict[str, Node] = {}

@@ -52,8 +52,6 @@ class Grant:
 
 
 class Migrations(Rule):
-    """The atomic slot migrations of one world."""
-
     def _init_state(self) -> None:
         self.grants: dict[int, Grant] = {}
         self.grant_count = 0

@@ -14,8 +14,6 @@ from cluster.simulation.machines.node import DIR, Node
 
 
 class NewestData(Rule):
-    """The masters that must refill."""
-
     def _init_state(self) -> None:
         self._sources: dict[Node, list[Node]] = {}
         """The replicas of each starting node that no fault has hindered so far."""

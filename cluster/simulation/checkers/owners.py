@@ -37,8 +37,6 @@ class Owner(NamedTuple):
 
 
 class Owners(Rule):
-    """The owners of all slots in use."""
-
     def _init_state(self) -> None:
         self.of: dict[int, Owner] = {}
         self.restored: set[Node] = set()

@@ -20,8 +20,6 @@ AFTERMATH_MS: Final = 10_000
 
 
 class Reachability(Rule):
-    """The connectivity and latency of the cluster bus."""
-
     def _init_state(self) -> None:
         self.propagation_ms = TICKS_MS
         """The time within which a node hears of a change, and acts."""

@@ -9,8 +9,6 @@ from cluster.slots.ranges import bits_to_ranges
 
 
 class Records(Rule):
-    """The checker of the records of all nodes."""
-
     def at_rest(self) -> None:
         for node in self.world.present:
             if node.in_cluster and (problem := inconsistency(node.state)):

@@ -28,8 +28,6 @@ class Member:
 
 
 class RecoveredState(Rule):
-    """Checks the data with which members of durable shards restart."""
-
     def _init_state(self) -> None:
         self._members: dict[Node, Member] = defaultdict(Member)
 

@@ -74,8 +74,6 @@ class Attempt(NamedTuple):
 
 
 class Replies(Rule):
-    """The checker of the replies to all clients."""
-
     def _init_state(self) -> None:
         self.writes = 0
         self.lost: Counter[str] = Counter()

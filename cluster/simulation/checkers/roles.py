@@ -28,8 +28,6 @@ _MIGRATES: Final = "Migrating to orphaned master"
 
 @attrs.define(eq=False)
 class Role:
-    """The recorded role of one server."""
-
     shard: object = attrs.field(factory=object)
     """A token that a replica takes over from its master."""
     has_complete_data: bool = True
@@ -49,8 +47,6 @@ class Role:
 
 
 class Roles(Rule):
-    """The roles of all servers."""
-
     def _init_state(self) -> None:
         self._roles: dict[Node, Role] = defaultdict(Role)
         self.migrated_ms: dict[Node, int] = {}

@@ -41,8 +41,6 @@ class Voter:
 
 
 class SentinelElections(Rule):
-    """The elections of all Sentinels."""
-
     def _init_state(self) -> None:
         self.leaders: dict[int, Sentinel] = {}
         """The elected Sentinel of each epoch."""

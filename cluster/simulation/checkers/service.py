@@ -16,8 +16,6 @@ from cluster.simulation.machines.node import Node
 
 
 class Service(Rule):
-    """Checks the writes that a master accepts while it is partitioned or already replaced."""
-
     def _init_state(self) -> None:
         self._warned_ms: dict[Node, int] = {}
         """The masters that are warned, each with the time since which it has been so without a break."""

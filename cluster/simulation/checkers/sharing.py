@@ -20,8 +20,6 @@ PASSWORD: Final = b"first"
 
 
 class Sharing(Rule):
-    """The checker of the shared records."""
-
     def _init_state(self) -> None:
         self.deleted: set[bytes] = set()
         """The users whose deletion a node of the cluster has acknowledged."""

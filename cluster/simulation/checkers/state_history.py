@@ -42,8 +42,6 @@ def has_later_write(node: Node, counts: Versions) -> bool:
 
 
 class StateHistory:
-    """The successive states of one server's data."""
-
     def __init__(self, node: Node) -> None:
         self._node = node
         self.states = [State({}, {})]

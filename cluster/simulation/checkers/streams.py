@@ -15,8 +15,6 @@ from cluster.store.replication.replica import Replica, ReplicaState
 
 
 class Streams(Rule):
-    """The replicas of all servers."""
-
     def _init_state(self) -> None:
         self._announced: dict[Node, dict[Replica, tuple[str, int] | None]] = {}
         """The history that each server has named to each of its replicas; None before its answer."""

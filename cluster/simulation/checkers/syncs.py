@@ -104,8 +104,6 @@ class Watch:
 
 
 class Syncs(Rule):
-    """The comparison of each server's claims with its disk."""
-
     def _init_state(self) -> None:
         self._watches: dict[Node, Watch] = defaultdict(Watch)
         self._positions: dict[Item, int] = {}

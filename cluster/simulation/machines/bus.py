@@ -44,8 +44,6 @@ class Records:
 
 
 class Bus:
-    """The bus messages of one simulation."""
-
     def __init__(self, world: World) -> None:
         self._world = world
         self.duplicated_percent = 0

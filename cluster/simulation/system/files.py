@@ -49,8 +49,6 @@ class OpenFile(Descriptor):
 
 
 class SimulatedFiles(FileSystem):
-    """The files of one process."""
-
     def __init__(self, process: SimulatedProcess) -> None:
         self.process = process
         self._disk = process.host.disk

@@ -39,8 +39,6 @@ class _Flag(Descriptor):
 
 
 class SimulatedLoop(Loop, trio.abc.Clock, trio.abc.Instrument):
-    """The loop of one process, with its clock."""
-
     def __init__(self, process: SimulatedProcess) -> None:
         self._process = process
         self._scope = trio.CancelScope()

@@ -32,8 +32,6 @@ _Result = TypeVar("_Result")
 
 
 class SimulatedProcess(Process):
-    """One process of a simulated machine."""
-
     owns_interpreter = False
     platform = Platform("Linux simulated x86_64", 64, "simulated", "3.0.0", 16 << 30)
 

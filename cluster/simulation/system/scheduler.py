@@ -14,8 +14,6 @@ EPOCH_MS: Final = 1_000_000
 
 
 class Scheduler:
-    """The virtual clock, with actions that run at given times."""
-
     def __init__(self) -> None:
         self.now_ms = EPOCH_MS
         self._queue: list[tuple[int, int, Action]] = []

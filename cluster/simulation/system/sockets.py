@@ -130,8 +130,6 @@ class SimulatedSocket:
 
 
 class SimulatedNetwork(Network):
-    """The network of one process."""
-
     tells_confirmations = True
 
     def __init__(self, process: SimulatedProcess) -> None:
