@@ -1,5 +1,5 @@
 """The simulated machines that run the real programs.
 
 ``node``, ``sentinel`` and ``cli`` run one program each. ``topologies`` starts whole deployments, and ``bus`` observes
-and disturbs cluster bus messages. ``external_server`` and ``neighbour`` are servers outside the cluster under test.
+and disturbs cluster bus messages. ``external_server`` has the servers outside the cluster under test.
 """

@@ -6,6 +6,7 @@ them. None of the node's logic is reimplemented here.
 
 from __future__ import annotations
 
+import functools
 import signal
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
@@ -94,9 +95,9 @@ class Node(Host):
         self._idle: dict[int, list[Connection]] = {}
         self.disk.make_directory(DIR)
 
-    @property
+    @functools.cached_property
     def checker(self) -> Rule:
-        """The checker that receives this machine's events."""
+        """The checker that receives this machine's events. A plain Rule in its place ignores them."""
         return self.world.checker
 
     # -- the process ----------------------------------------------------------------------------------

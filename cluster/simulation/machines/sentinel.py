@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from cluster.node.monitoring.log import NOTICE
 from cluster.node.sentinel.adapter import SentinelAdapter
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import Master
+from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import CONFIG_PATH, Node, config_text
 from cluster.simulation.system.host import Host
 
@@ -19,12 +19,13 @@ SENTINEL_PORT: Final = 26379
 
 
 class Sentinel(Node):
-    """A machine with a Sentinel. It has no data, so the checker hears only of its log."""
+    """A machine with a Sentinel. It has no data, so the world's checker hears only of its starts and its log."""
 
     arguments = ("--sentinel",)
 
     def __init__(self, world: World, number: int) -> None:
         super().__init__(world, 1000 + number, f"sentinel{number}", f"10.1.0.{number + 1}")
+        self.checker = Rule(world)
         self.run_id = self.rng.randbytes(20).hex()
         self.lines = [f"myid {self.run_id}"]
         """The ``sentinel`` lines of the file at the first start, without that word."""
@@ -63,6 +64,7 @@ class Sentinel(Node):
             if (behavior := self.world.settings.get("failover_behavior", "default")) != "default":
                 common += f"failover-behavior {behavior}\n"
             self.disk.write(CONFIG_PATH, (common + "".join(f"sentinel {line}\n" for line in self.lines)).encode())
+        self.world.checker.before_start(self)
         super().start()
         self.is_starting, self.has_started = False, True
         self.send_periods()
@@ -77,21 +79,10 @@ class Sentinel(Node):
         """Leave the file alone: the world's directives are those of the servers."""
 
     def _note(self, level: int, text: str) -> None:
-        if level >= NOTICE:
-            self.log.append(f"{self.world.now_ms} {text}")
-            self.world.trace(self.name, text)
+        super()._note(level, text)
         self.world.checker.on_sentinel_log(self, text)
-
-    def process_waits(self) -> None:
-        self.show_state()
-        if self.server.statistics.internal_errors:
-            self.world.fail(f"{self} reports an unexpected exception: {self.log[-1]}")
-        self.world.check_waits()
 
     def process_ends(self) -> None:
         Host.process_ends(self)
         if self.process.exit_code > 0:
             self.world.fail(f"{self} has exited with {self.process.exit_code}: {self.log[-1:]}")
-
-    def cut_power(self) -> None:
-        Host.cut_power(self)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.simulation import convergence
-from cluster.simulation.machines.neighbour import Neighbour
+from cluster.simulation.machines.external_server import Neighbour
 from cluster.simulation.machines.node import PORT, Node, address_of
 from cluster.simulation.steps.flow import Steps, Wait
 from cluster.simulation.system.host import Host

@@ -107,7 +107,7 @@ STEPS: Final[Steps] = {
     "start": for_each(_start),
     "start-others": start_others,
     "kill": for_each(Node.kill),
-    "cut-power": for_each(lambda node: node.cut_power()),
+    "cut-power": for_each(Node.cut_power),
     # End the process after so many further writes, sends, syncs and renames; with `power`, by a power cut.
     "crash-later": for_each(_crash_later),
     "terminate": for_each(Node.shut_down),
