@@ -7,10 +7,12 @@ per machine, so a planned failure survives a restart. Pipes and loopback connect
 from __future__ import annotations
 
 import errno
+from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 from typing import Final, Literal, TypeAlias
 
+from cluster.simulation.system.descriptors import os_error
 from cluster.simulation.system.scheduler import Scheduler
 
 Call: TypeAlias = Literal["write", "sync", "rename", "send"]
@@ -65,7 +67,18 @@ class FailingCalls:
             raise ValueError("after must be at least 0, and late_ms at least 1")
         self.planned.append(failure)
 
-    def count(self, call: Call, size_bytes: int = 0) -> Failure | None:
+    def apply(self, call: Call, data: bytes, delay: Callable[[int], None]) -> bytes:
+        """Give a call its planned outcome, and return the bytes that it takes. A late call runs ``delay(late_ms)``."""
+        if (failure := self._count(call, len(data))) is None:
+            return data
+        if failure.outcome == "error":
+            raise os_error(ERRORS[call])
+        if failure.outcome == "short":
+            return data[: self._rng.randrange(1, len(data))]
+        delay(failure.late_ms)
+        return data
+
+    def _count(self, call: Call, size_bytes: int) -> Failure | None:
         """Count a call, and return its failure if it has one. A second failure that is due waits for the next call."""
         due = None
         for failure in self.planned:
@@ -80,7 +93,3 @@ class FailingCalls:
             due.happened_ms = self._scheduler.now_ms
             self.last_ms = due.happened_ms + due.late_ms * (due.outcome == "late")
         return due
-
-    def first_part(self, data: bytes) -> bytes:
-        """Return the bytes that a short call takes: at least one, and not all."""
-        return data[: self._rng.randrange(1, len(data))]

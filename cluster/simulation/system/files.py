@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Final, cast
 from cluster.base.machine.files import FileSystem, Mode, Path
 from cluster.simulation.system.descriptors import Descriptor, PipeEnd, os_error
 from cluster.simulation.system.disk import Inode
-from cluster.simulation.system.failing_calls import ERRORS, Call
+from cluster.simulation.system.failing_calls import Call
 
 if TYPE_CHECKING:
     from cluster.simulation.system.process import SimulatedProcess
@@ -62,6 +62,9 @@ class SimulatedFiles(FileSystem):
         directory, name = os.path.split(self.abspath(os.fsdecode(path)))
         return self._disk.find(directory), name
 
+    def _set_name(self, path: Path, inode: Inode | None) -> None:
+        self._disk.change_names([(*self._parent_and_name(path), inode)])
+
     def file(self, descriptor: int) -> OpenFile:
         file = self.process.get(descriptor)
         if not isinstance(file, OpenFile):
@@ -82,25 +85,15 @@ class SimulatedFiles(FileSystem):
         else:
             checked()
 
-    def _meet_failure(self, call: Call, data: bytes = b"", on_error: Callable[[], None] = lambda: None) -> bytes:
-        """Count a call, and give it its planned outcome. Return the bytes that it takes."""
+    def _meet_failure(self, call: Call, data: bytes = b"") -> bytes:
         self.process.check_alive()
-        calls = self.process.host.failing_calls
-        if (failure := calls.count(call, len(data))) is None:
-            return data
-        if failure.outcome == "error":
-            on_error()
-            raise os_error(ERRORS[call])
-        if failure.outcome == "short":
-            return calls.first_part(data)
-        self.process.sleep(failure.late_ms / 1000)
-        return data
+        return self.process.host.failing_calls.apply(call, data, lambda late_ms: self.process.sleep(late_ms / 1000))
 
     def open(self, path: Path, flags: int, mode: int = 0o777) -> int:
         directory, name = self._parent_and_name(path)
         if flags & os.O_CREAT and name not in directory.names:
             self._change()
-            self._disk.change_names([(directory, name, self._disk.new_inode(stat.S_IFREG | mode & 0o755))])
+            self._set_name(path, self._disk.new_inode(stat.S_IFREG | mode & 0o755))
         elif flags & os.O_CREAT and flags & os.O_EXCL:
             raise os_error(errno.EEXIST)
         inode = self._find(path)
@@ -181,7 +174,11 @@ class SimulatedFiles(FileSystem):
         inode = self.file(descriptor).inode
         megabytes = max(len(inode.data) - len(inode.synced_data), 0) >> 20
         self.process.sleep((self._disk.sync_ms + megabytes * self._disk.sync_ms_per_mb) / 1000)
-        self._meet_failure("sync", on_error=lambda: self._disk.fail_sync(inode))
+        try:
+            self._meet_failure("sync")
+        except OSError:
+            self._disk.fail_sync(inode)
+            raise
         self._change(lambda: self._disk.sync(inode), is_seen=inode.is_directory)
 
     def sync_data(self, descriptor: int) -> None:
@@ -218,18 +215,16 @@ class SimulatedFiles(FileSystem):
 
     def link(self, source: Path, target: Path) -> None:
         inode = self._find(source)
-        self._change(lambda: self._disk.change_names([(*self._parent_and_name(target), inode)]))
+        self._change(lambda: self._set_name(target, inode))
 
     def unlink(self, path: Path) -> None:
         self._find(path)
-        self._change(lambda: self._disk.change_names([(*self._parent_and_name(path), None)]))
+        self._change(lambda: self._set_name(path, None))
 
     def mkdir(self, path: Path, mode: int = 0o777) -> None:
         if self.exists(path):
             raise os_error(errno.EEXIST)
-        self._change(
-            lambda: self._disk.change_names([(*self._parent_and_name(path), self._disk.new_inode(stat.S_IFDIR | mode))])
-        )
+        self._change(lambda: self._set_name(path, self._disk.new_inode(stat.S_IFDIR | mode)))
 
     def rmdir(self, path: Path) -> None:
         if self._find(path).names:

@@ -80,11 +80,9 @@ class Host:
 
     def world_time_of(self, at_ms: int) -> int:
         """Return the global simulated time at which this machine's clock shows a later time."""
-        return (
-            at_ms
-            if at_ms == NEVER_MS
-            else self.scheduler.now_ms - (self.now_ms - at_ms) * 1000 // (1000 + self._clock_gain)
-        )
+        if at_ms == NEVER_MS:
+            return at_ms
+        return self.scheduler.now_ms - (self.now_ms - at_ms) * 1000 // (1000 + self._clock_gain)
 
     def set_clock_gain(self, per_mille: int) -> None:
         """Let the clocks of this machine run faster than the world's time from now on."""

@@ -14,7 +14,6 @@ from random import Random
 from typing import TYPE_CHECKING, Final, Protocol
 
 from cluster.simulation.system.descriptors import BROKEN, READ, WRITE, Descriptor, os_error
-from cluster.simulation.system.failing_calls import ERRORS
 from cluster.simulation.system.scheduler import Scheduler
 
 if TYPE_CHECKING:
@@ -124,22 +123,13 @@ class Endpoint(Descriptor):
         if self._room() <= 0:
             raise os_error(errno.EAGAIN)
         if self.peer.host is not self.host:
-            data = self._meet_failure(data[: self._room()])
+            data = self.host.failing_calls.apply("send", data[: self._room()], self._stall)
         if data:
             self.host.network.send(self, data)
         return len(data)
 
-    def _meet_failure(self, data: bytes) -> bytes:
-        """Count a send, and give it its planned outcome. Return the bytes that it takes."""
-        host = self.host
-        if (failure := host.failing_calls.count("send", len(data))) is None:
-            return data
-        if failure.outcome == "error":
-            raise os_error(ERRORS["send"])
-        if failure.outcome == "short":
-            return host.failing_calls.first_part(data)
-        self.stalled_until_ms = max(self.stalled_until_ms, host.scheduler.now_ms + failure.late_ms)
-        return data
+    def _stall(self, duration_ms: int) -> None:
+        self.stalled_until_ms = max(self.stalled_until_ms, self.host.scheduler.now_ms + duration_ms)
 
     def end_output(self, control: Control = Control.FIN) -> None:
         """Tell the peer, after all earlier data, that no more follows."""

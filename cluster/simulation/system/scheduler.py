@@ -34,22 +34,19 @@ class Scheduler:
         """Run all actions until ``end_ms``, or until ``is_done`` between two. No simulated process may call this."""
         was_running, self.is_running = self.is_running, True
         try:
-            self._run_actions(end_ms, is_done)
+            self.raise_failure()
+            while self._queue and self._queue[0][0] <= end_ms:
+                if is_done():
+                    return
+                self.now_ms, _, action = heapq.heappop(self._queue)
+                action()
+                self.raise_failure()
+                if self._issued > self.events_max:
+                    raise AssertionError(f"at {self.now_ms} ms: more than {self.events_max} events")
+            self.now_ms = max(self.now_ms, end_ms)
         finally:
             self.is_running = was_running
             self.on_return()
-
-    def _run_actions(self, end_ms: int, is_done: Callable[[], object]) -> None:
-        self.raise_failure()
-        while self._queue and self._queue[0][0] <= end_ms:
-            if is_done():
-                return
-            self.now_ms, _, action = heapq.heappop(self._queue)
-            action()
-            self.raise_failure()
-            if self._issued > self.events_max:
-                raise AssertionError(f"at {self.now_ms} ms: more than {self.events_max} events")
-        self.now_ms = max(self.now_ms, end_ms)
 
     def guarded(self, check: Callable[..., object], *arguments: object) -> None:
         """Call ``check`` from within a simulated process. Its exception ends the simulation, and no node sees it."""
