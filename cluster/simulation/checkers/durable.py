@@ -98,13 +98,11 @@ class DurableElections(Rule):
         if shard_message.kind not in (MessageKind.VOTE, MessageKind.REQUEST_VOTE):
             return
         chosen = _id_of(target, known_to=node) if shard_message.kind is MessageKind.VOTE else voter
-        if (
-            self._votes.setdefault((Term(shard_message.shard_config.shard_id, shard_message.term), voter), chosen)
-            != chosen
-        ):
-            self.world.fail(f"{node} votes twice in term {shard_message.term}")
-        if not _has_saved_vote(node, shard_message.term, chosen):
-            self.world.fail(f"{node} votes in term {shard_message.term} before that is on disk")
+        term = Term(shard_message.shard_config.shard_id, shard_message.term)
+        if self._votes.setdefault((term, voter), chosen) != chosen:
+            self.world.fail(f"{node} votes twice in term {term.number}")
+        if not _has_saved_vote(node, term.number, chosen):
+            self.world.fail(f"{node} votes in term {term.number} before that is on disk")
 
     # -- streams ----------------------------------------------------------------------------------------
 

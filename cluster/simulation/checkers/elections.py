@@ -19,7 +19,7 @@ from typing import Final
 
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Header, Message, MessageFlags, MessageType
-from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
+from cluster.simulation.checkers.roles import DROPS_DATA, ELECTION_WON, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import NODES_CONF, Node
@@ -28,7 +28,6 @@ _CURRENT_EPOCH: Final = struct.Struct(">16xQ")
 """The field in the header of any packet. To decode all packets would take a tenth of the time."""
 _ELECTION: Final = re.compile(r"Starting a failover election for epoch (\d+)")
 _VOTE: Final = re.compile(r"Failover auth granted to (\w+) .*for epoch (\d+)")
-_WON: Final = "Failover election won"
 _LINK_LOST: Final = "Connection with master lost"
 _MANUAL_FAILOVERS: Final = ("Manual failover user request accepted", "Forced failover user request accepted")
 
@@ -95,7 +94,7 @@ class Elections(Rule):
             self._check_candidate(node, int(found[1]))
         elif found := _VOTE.match(text):
             self._check_voter(node, found[1], int(found[2]))
-        elif text.startswith(_WON):
+        elif text.startswith(ELECTION_WON):
             self._check_winner(node, node.state.election.epoch)
 
     def _lacks_data(self, node: Node) -> bool:

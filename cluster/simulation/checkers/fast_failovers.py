@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.checkers.roles import FULL_SYNC_DONE
+from cluster.simulation.checkers.roles import ELECTION_WON, FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 
@@ -20,7 +20,6 @@ _HANDOVER_AT_SHUTDOWN: Final = "is shutting down and wants me to replace it."
 _FULL_SYNC_BEGINS: Final = "Full resync from master"
 _ASKED: Final = "and wants me to replace it."
 _PARTITIONED: Final = "cannot reach a majority of masters. Replacing it."
-_WON: Final = "Failover election won"
 
 
 class FastFailovers(Rule):
@@ -65,7 +64,7 @@ class FastFailovers(Rule):
             shutdown = node.master.server.stopping.options
             if shutdown and not (shutdown.failover or _owns_roles(node.master)):
                 self.world.fail(f"{node.master} hands over to {node} without a request")
-        elif text.startswith(_WON) and not node.is_durable and self._replaces_crashed_master(node):
+        elif text.startswith(ELECTION_WON) and not node.is_durable and self._replaces_crashed_master(node):
             self._check_files(node)
             timeouts = node.settings.cluster_crash_timeout, node.settings.cluster_silence_timeout
             if max(timeouts) <= 0 and not _owns_roles(node):

@@ -37,9 +37,7 @@ class Majorities(Rule):
         shard_config, position = node.shard.shard_config, node.shard.position
         # Until a shard configuration is committed, a majority of the former members may be the one that has the value.
         is_settled = position >= shard_config.position and node.durability.commits.committed >= shard_config.position[1]
-        owner = self.world.checker.owners.of.get(item.slot)
-        is_own = owner is not None and self.world.checker.roles.are_of_one_shard(owner.node, node)
-        if value is None or not is_settled or not is_own:
+        if value is None or not is_settled or not self.world.checker.owners.is_in_shard(item.slot, node):
             return
         members = [other for other in self.world.nodes if other.in_cluster and other.node_id in shard_config.members]
         lacking = [member for member in members if not self._has_had(member, item, item.since(value))]

@@ -81,17 +81,16 @@ class Owners(Rule):
         before = self._claims[node]
         is_promoted = node.is_master and not before.is_master
         rank = node.state.myself.config_epoch if node.in_cluster else self.world.now_ms if is_promoted else before.rank
-        claim = self._claims[node] = Claim(
-            version, frozenset(filter(node.claims, self.world.slots)), rank, node.is_master
-        )
+        slots = frozenset(filter(node.claims, self.world.slots))
+        self._claims[node] = Claim(version, slots, rank, node.is_master)
         if is_promoted:
             self.world.checker.migrations.note_promotion(node)
         for slot in self.world.slots:
             owner = self.of[slot].node if slot in self.of else None
-            has_forgotten = slot not in claim.slots and self.world.checker.files[node].is_edited
+            has_forgotten = slot not in slots and self.world.checker.files[node].is_edited
             if owner is node and (not node.is_master or has_forgotten):
                 self._pass_to_rival(slot)
-            elif slot in claim.slots and owner is not node:
+            elif slot in slots and owner is not node:
                 if owner is None or self._wins(node, owner, slot, is_new=slot not in before.slots):
                     self._pass(slot, node)
                 elif is_promoted:  # It has lost against the owner, but serves until it hears of that.
@@ -168,6 +167,10 @@ class Owners(Rule):
             has_dropped = state_history.versions.get(item, 0) < best
             value = item.history[best] if has_dropped else item.value_on(successor)
             self.world.checker.replies.open_window(item, window, value, best)
+
+    def is_in_shard(self, slot: int, node: Node) -> bool:
+        """Return whether the rightful master of a slot is in the shard of this node."""
+        return slot in self.of and self.world.checker.roles.are_of_one_shard(self.of[slot].node, node)
 
     def _items_in(self, slot: int) -> list[Item]:
         return [item for item in self.world.clients.items if item.slot == slot]

@@ -41,18 +41,14 @@ class ReplicaConsistency(Rule):
             first, expected = self._first.setdefault(position, (node, state_history.states[-1]))
             for item in self.world.clients.items:
                 theirs, own = expected.values.get(item), state_history.values.get(item)
-                if theirs != own and self._has_slot(node, item):
+                # Each node deletes the keys of other shards in its own time.
+                if theirs != own and self.world.checker.owners.is_in_shard(item.slot, node):
                     both = f"{short(theirs)} and {short(own)}"
                     self.world.fail(f"{first} and {node} have {item} as {both} at the offset {position[1]}")
             is_shared = first.server.sharing is not None or node.server.sharing is not None
             if expected.libraries != state_history.states[-1].libraries and not is_shared:
                 self.world.fail(f"{first} and {node} have different functions at the offset {position[1]}")
         self._positions[node] = position
-
-    def _has_slot(self, node: Node, item: Item) -> bool:
-        """Return whether the item belongs to the node's shard. Each node deletes other keys in its own time."""
-        owner = self.world.checker.owners.of.get(item.slot)
-        return owner is not None and self.world.checker.roles.are_of_one_shard(owner.node, node)
 
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         if isinstance(reply, int) and node.claims(item.slot) and (value := item.value_on(node)) is not None:

@@ -103,9 +103,7 @@ class Replies(Rule):
 
     def items_of_shard(self, node: Node) -> list[Item]:
         """Return the items whose rightful master is in the shard of this node."""
-        checker = self.world.checker
-        slots = [slot for slot, owner in checker.owners.of.items() if checker.roles.are_of_one_shard(owner.node, node)]
-        return [item for item in self.world.clients.items if item.slot in slots]
+        return [item for item in self.world.clients.items if self.world.checker.owners.is_in_shard(item.slot, node)]
 
     # -- reads ------------------------------------------------------------------------------------------
 

@@ -15,6 +15,7 @@ MANUAL_FAILOVER_MS: Final = 6000
 DROPS_DATA: Final = ("MASTER <-> REPLICA sync: Flushing old data", "MASTER <-> REPLICA sync: Swapping active DB")
 FULL_SYNC_DONE: Final = "MASTER <-> REPLICA sync: Finished with success"
 PARTIAL_SYNC_DONE: Final = "Successful partial resynchronization with master"
+ELECTION_WON: Final = "Failover election won"
 TAKES_OVER_ALONE: Final = "Durable shard: taking over without a majority"
 TAKEOVERS: Final = ("Taking over the master", TAKES_OVER_ALONE)
 _FORCED: Final = ("Forced failover user request accepted", "MASTER MODE enabled (user", *TAKEOVERS)

@@ -70,13 +70,8 @@ class Service(Rule):
         checker = self.world.checker
         successor, replaced_ms = checker.owners.of[slot]
         suspected_ms = checker.crash_detection.suspected_early_ms.get(node, 0)
-        was_elected = (
-            successor is not node and not checker.replies.had_takeover and not checker.roles.is_forced(successor)
-        )
-        if (
-            was_elected
-            and self._warned_ms[node] < suspected_ms <= replaced_ms
-            and not checker.reach.hears_majority(node)
-        ):
+        is_forced = checker.replies.had_takeover or checker.roles.is_forced(successor)
+        is_early = self._warned_ms[node] < suspected_ms <= replaced_ms
+        if successor is not node and not is_forced and is_early and not checker.reach.hears_majority(node):
             if (late_ms := sent_ms - max(replaced_ms, node.resumed_ms)) > checker.reach.propagation_ms:
                 self.world.fail(f"{node} was replaced before the node timeout, and accepts a write {late_ms} ms later")

@@ -62,18 +62,14 @@ class SlotTables(Rule):
 
     def _check_change(self, node: Node, slot: int, former: KnownNode, owner: KnownNode | None) -> None:
         myself = node.state.myself
-        if (
-            former is myself.master
-            and replication_position(node) != replication_position(node.master)
-            and owner is not None
-        ):
-            return
-        if owner is not None and former is not myself and _resumes_export(node, slot):
-            return
         if owner is None:
             if former.master is not None and former.master is not myself and self._keeps(former.master, slot):
                 self.world.fail(f"{node} takes slot {slot} from {former.node_id}, and not for its successor")
-        elif owner is not myself.shard_master and owner.config_epoch <= self._epochs[node][former]:
+            return
+        is_replayed = former is myself.master and replication_position(node) != replication_position(node.master)
+        if is_replayed or (former is not myself and _resumes_export(node, slot)):
+            return
+        if owner is not myself.shard_master and owner.config_epoch <= self._epochs[node][former]:
             if self._steady.get((former.node_id, former.config_epoch), 0) >> slot & 1 and self._keeps(former, slot):
                 self.world.fail(f"{node} gives slot {slot} of {former.node_id} to {owner.node_id}, at no greater epoch")
 

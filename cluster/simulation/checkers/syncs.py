@@ -63,7 +63,7 @@ def has_hole(node: Node) -> bool:
 
 
 def _log_files(node: Node) -> list[Inode]:
-    return [node.disk.find(path) for path in log_paths(node) if node.disk.inode_at(path) is not None]
+    return [file for path in log_paths(node) if (file := node.disk.inode_at(path)) is not None]
 
 
 def _is_synced(node: Node, path: str, size_bytes: int | None = None) -> bool:

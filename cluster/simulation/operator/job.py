@@ -57,9 +57,8 @@ class Job(abc.ABC):
 
     def slots_near(self, node: Node) -> list[int]:
         """Return the slots in use whose keys a step at this node can harm."""
-        world = self.world
-        own = [slot for slot in world.slots if world.checker.roles.are_of_one_shard(owner_of(world, slot), node)]
-        return own or world.slots
+        own = [slot for slot in self.world.slots if self.world.checker.owners.is_in_shard(slot, node)]
+        return own or self.world.slots
 
     def watch(self) -> None:  # noqa: B027 - Most jobs observe nothing.
         """Look at the world after each event of a run."""

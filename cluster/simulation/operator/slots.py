@@ -50,8 +50,7 @@ class Reshard(Job):
         return self._slots
 
     def _stayed(self) -> list[int]:
-        roles = self.world.checker.roles
-        return [slot for slot in self._slots if not roles.are_of_one_shard(owner_of(self.world, slot), self._target)]
+        return [slot for slot in self._slots if not self.world.checker.owners.is_in_shard(slot, self._target)]
 
     def command_line(self) -> Words:
         ranges, master = ",".join(map(str, self._stayed())), master_of(self.world, self._target)
