@@ -55,13 +55,9 @@ def lose_stream(world: World, nodes: list[Node], how: str) -> None:
 
     A master of a durable shard, or one without cluster mode, is always killed.
     """
-    master, successors = (
-        nodes[0],
-        [node for node in world.present if node.is_ready and node.master is nodes[0] is not node],
-    )
-    ends = [
-        end for end in master.endpoints if end.peer is not None and end.peer.host in successors and end.port == PORT
-    ]
+    master = nodes[0]
+    successors = [node for node in world.present if node.is_ready and node.master is master is not node]
+    ends = [end for end in master.endpoints if end.peer and end.peer.host in successors and end.port == PORT]
     if how == "replaced" and successors and master.in_cluster and not master.is_durable:
         for end in ends:  # A master without replicas would confirm writes until it hears of its successor.
             assert end.peer is not None

@@ -160,10 +160,8 @@ class Fix(Job):
 def _ordinary_move(world: World) -> tuple[int, Node, Node] | None:
     """Draw a slot in use, its master, and another master, both of ordinary shards."""
     masters = [node for node in _masters(world) if not node.is_durable]
-    migrations = [(slot, owner_of(world, slot), target) for slot in world.slots for target in masters]
-    migrations = [
-        (slot, source, target) for slot, source, target in migrations if source in masters and source is not target
-    ]
+    sources = [(slot, source) for slot in world.slots if (source := owner_of(world, slot)) in masters]
+    migrations = [(slot, source, target) for slot, source in sources for target in masters if target is not source]
     return world.rng.choice(migrations) if migrations else None
 
 

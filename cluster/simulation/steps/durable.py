@@ -27,11 +27,6 @@ _SAVED_POSITION: Final = re.compile(rb"\*3\r\n\$8\r\nREPLCONF\r\n\$6\r\nGETACK\r
 # Commands ---------------------------------------------------------------------------------------------------------
 
 
-def switch(node: Node, mode: str) -> None:
-    """Send CONFIG SET durable-writes, and do not wait for the reply. The checker takes an OK as a promise."""
-    _request_mode(node, mode)
-
-
 def switch_until_accepted(world: World, nodes: list[Node], mode: str) -> Iterator[Wait]:
     """Repeat ``switch`` at the node's present master until that answers OK, as the CLI does.
 
@@ -39,7 +34,7 @@ def switch_until_accepted(world: World, nodes: list[Node], mode: str) -> Iterato
     """
     deadline_ms = world.now_ms + world.patience_ms
     while world.now_ms < deadline_ms:
-        replies = _request_mode(nodes[0].master, mode)
+        replies = switch(nodes[0].master, mode)
         yield Wait(2 * ANSWER_MS_MAX, partial(len, replies))
         if replies == [b"OK"]:
             return
@@ -47,8 +42,8 @@ def switch_until_accepted(world: World, nodes: list[Node], mode: str) -> Iterato
     world.fail(f"{nodes[0].master} keeps refusing durable-writes {mode}")
 
 
-def _request_mode(node: Node, mode: str) -> list[Reply]:
-    """Return the list that will receive the reply."""
+def switch(node: Node, mode: str) -> list[Reply]:
+    """Send CONFIG SET durable-writes. Return the list that will receive the reply, whose OK is a promise."""
     world = node.world
     received: list[Reply] = []
 

@@ -6,16 +6,16 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.simulation.checkers.roles import RESTORE
+from cluster.simulation.checkers.syncs import LOG_DIRECTORY, MANIFEST
 from cluster.simulation.clients.items import with_absence
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.steps.flow import Steps, Wait
-from cluster.simulation.steps.processes import stop
+from cluster.simulation.steps.processes import for_each, stop
 from cluster.simulation.world import WAIT_MS_MAX, World
 from cluster.store.replication.state import FailoverState
 
 _REPEAT_MS: Final = 100
 _SNAPSHOT: Final = f"{DIR}/dump.rdb"
-_LOG_DIRECTORY: Final = f"{DIR}/appendonlydir"
 _BASE: Final = "appendonly.aof.1.base.rdb"
 
 
@@ -25,18 +25,16 @@ def _insist(node: Node, *words: str | int) -> None:
         node.scheduler.after(_REPEAT_MS, lambda: _insist(node, *words))
 
 
-def lock_out(_world: World, replicas: list[Node]) -> None:
-    """Give replicas a wrong ``masterauth``, and disconnect them. Unlike a partition, that leaves the bus alone."""
-    for replica in replicas:
-        replica.try_command("CONFIG", "SET", "masterauth", "wrong")
-        replica.try_command("CLIENT", "KILL", "TYPE", "master")
+def lock_out(replica: Node) -> None:
+    """Give a replica a wrong ``masterauth``, and disconnect it. Unlike a partition, that leaves the bus alone."""
+    replica.try_command("CONFIG", "SET", "masterauth", "wrong")
+    replica.try_command("CLIENT", "KILL", "TYPE", "master")
 
 
-def let_in(world: World, replicas: list[Node]) -> None:
-    """Give replicas their right ``masterauth`` again."""
-    for replica in replicas:
-        password = (world.settings | replica.directives).get("masterauth", "")
-        _insist(replica, "CONFIG", "SET", "masterauth", password)
+def let_in(replica: Node) -> None:
+    """Give a replica its right ``masterauth`` again."""
+    password = (replica.world.settings | replica.directives).get("masterauth", "")
+    _insist(replica, "CONFIG", "SET", "masterauth", password)
 
 
 def follow_latest(world: World, _nodes: list[Node]) -> Iterator[Wait]:
@@ -91,15 +89,13 @@ def _put_in_place(node: Node, snapshot: bytes) -> None:
     """Make a snapshot the node's dump.rdb, and its whole append-only file."""
     node.disk.write(_SNAPSHOT, snapshot)
     if node.settings.appendonly:
-        files = {_BASE: snapshot, "appendonly.aof.manifest": f"file {_BASE} seq 1 type b\n".encode()}
-        node.disk.replace_files(
-            _LOG_DIRECTORY, {f"{_LOG_DIRECTORY}/{name}": content for name, content in files.items()}
-        )
+        files = {f"{LOG_DIRECTORY}/{_BASE}": snapshot, MANIFEST: f"file {_BASE} seq 1 type b\n".encode()}
+        node.disk.replace_files(LOG_DIRECTORY, files)
 
 
 STEPS: Final[Steps] = {
-    "lock-out": lock_out,
-    "let-in": let_in,
+    "lock-out": for_each(lock_out),
+    "let-in": for_each(let_in),
     "follow-latest": follow_latest,
     "restore-snapshot": restore_snapshot,
     "declare-restore": declare_restore,

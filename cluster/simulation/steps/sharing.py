@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 from cluster.simulation.checkers.indexes import SCHEMAS
@@ -30,17 +31,14 @@ def _send(nodes: list[Node], *words: Word, on_reply: Callable[[Node, Reply], Non
     """Send a command to each node that listens. Return the wait for their replies."""
     waiting = [node for node in nodes if node.is_ready]
 
-    def send_to(node: Node) -> None:
-        def answered(replies: list[Reply]) -> None:
-            waiting.remove(node)
-            node.world.trace(node.name, f"answers {words[0]!s} {words[1]!s} with {replies[0]!r}")
-            if on_reply is not None:
-                on_reply(node, replies[0])
-
-        node.request([list(words)], answered)
+    def answered(node: Node, replies: list[Reply]) -> None:
+        waiting.remove(node)
+        node.world.trace(node.name, f"answers {words[0]!s} {words[1]!s} with {replies[0]!r}")
+        if on_reply is not None:
+            on_reply(node, replies[0])
 
     for node in list(waiting):
-        send_to(node)
+        node.request([list(words)], partial(answered, node))
     return Wait(_REPLY_MS, lambda: not waiting)
 
 
