@@ -181,7 +181,7 @@ def backup_of_nothing(world: World, _nodes: list[Node]) -> None:
 class Restore(Load):
     """``restore`` of a directory or a file, with ``--replace``, ``--overwrite``, ``--missing`` or none of them."""
 
-    first_write = ">>> Restoring to"
+    command, first_write = "restore", ">>> Restoring to"
 
     def __init__(self, world: World, path: str, content: Content, options: Words) -> None:
         super().__init__(world, content, str(options[0]) if options else "--replace")
@@ -194,10 +194,6 @@ class Restore(Load):
     def before_step(self, node: Node, request: bytes) -> None:
         if self.rule == "--missing":  # It keeps what a client writes meanwhile.
             self.writer.write_named(request)
-
-    def ended(self, *, has_succeeded: bool) -> None:
-        self.require_arrival(self.content if has_succeeded else (), "restore has succeeded")
-        super().ended(has_succeeded=has_succeeded)
 
     def has_succeeded(self) -> bool:
         return self.cli.status == 0 or _has_restored(self.cli)
@@ -239,6 +235,8 @@ def cron_backup(world: World, _nodes: list[Node], text: str) -> Iterator[Wait]:
 class Import(Load):
     """``import`` from other servers. They keep their keys."""
 
+    command = "import"
+
     def __init__(self, world: World, sources: list[ExternalServer], options: Words) -> None:
         super().__init__(world, {}, "--overwrite" if "--replace" in options else "--missing")
         self._sources, self._options = sources, options
@@ -272,7 +270,6 @@ class Import(Load):
 
     def ended(self, *, has_succeeded: bool) -> None:
         left = content_of(self.world, self._sources)
-        self.require_arrival(self.content if has_succeeded else (), "import has succeeded")
         for item, value in self.content.items():
             if not may_vanish(self.world, value) and left[item] != value:
                 self.world.fail(f"import has changed {item} at the source")

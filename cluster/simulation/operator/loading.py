@@ -77,6 +77,7 @@ def _fed_by(master: Node) -> list[str]:
 class Load(Job):
     """A command that writes ``content`` by one of the RULES. Its :meth:`command_line` calls :meth:`begin`."""
 
+    command: str
     first_write = ""
     """A text that the command prints before it writes the new values."""
 
@@ -84,7 +85,7 @@ class Load(Job):
         super().__init__(world)
         self.content, self.rule = content, rule
         self.arrived: set[Item] = set()
-        self.due: set[Item] = set()
+        self._due: list[Item] = []
         """The items that the command must write."""
         self._on_the_way: dict[Item, list[Value]] = {}
         self._changes: object = None
@@ -129,7 +130,7 @@ class Load(Job):
         """Note the values that nodes can have from now on."""
         chosen = [item for item in self.world.clients.items if item in self.content]
         self._on_the_way, self.arrived = {item: self._intermediate_values(item) for item in chosen}, set()
-        self.due = set(filter(self._is_due, chosen))
+        self._due = list(filter(self._is_due, chosen))
         for item, values in self._on_the_way.items():
             for value in values:
                 item.note(value)
@@ -156,12 +157,6 @@ class Load(Job):
             world.checker.files[node].values.get(item) in lasting for node in (master, *linked)
         )
 
-    def require_arrival(self, items: Iterable[Item], event: str) -> None:
-        """Fail unless each of these items has arrived, or needs no write."""
-        for item in items:
-            if item in self.due and item not in self.arrived:
-                self.world.fail(f"{event}, but {item} has not been on its master and on all linked replicas")
-
     def _expect(self, item: Item) -> None:
         self.arrived.add(item)
         self.world.checker.replies.expect(item, self._finals(item))
@@ -179,6 +174,10 @@ class Load(Job):
 
     def ended(self, *, has_succeeded: bool) -> None:
         world, replies = self.world, self.world.checker.replies
+        for item in self._due if has_succeeded else ():
+            if item not in self.arrived:
+                event = f"{self.command} has succeeded"
+                world.fail(f"{event}, but {item} has not been on its master and on all linked replicas")
         for item, values in self._on_the_way.items():
             self._allow_write_after_loss(item, has_succeeded=has_succeeded)
             if has_succeeded:
