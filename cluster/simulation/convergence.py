@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 
 
 def why_not_converged(world: World) -> str:
-    """Return why the world has not converged, or nothing."""
     return "background steps are still running" if world.scripts else why_machines_not_converged(world)
 
 

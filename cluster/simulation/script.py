@@ -273,8 +273,6 @@ def _check_prerequisites(name: str, earlier: set[str], *, is_in_background: bool
 
 
 def _check_words(name: str, words: list[str], given: set[str]) -> None:
-    """Check the machines and the values of a step."""
-
     def require_name(word: str) -> None:
         if not is_name(word, given):
             if "," in word:

@@ -162,7 +162,6 @@ class World:
         return [node for node in self.nodes if node not in self.away]
 
     def node_at(self, ip: str | None) -> Node | None:
-        """Return the machine with this address."""
         host = self.network.hosts.get(ip or "")
         return host if isinstance(host, Node) else None
 
@@ -297,7 +296,6 @@ class World:
     # -- the trace --------------------------------------------------------------------------------------
 
     def trace(self, who: str, text: str) -> None:
-        """Add a line to the trace."""
         if self.recording is not None:
             self.recording.note(who, text)
         if self.on_trace is not None:

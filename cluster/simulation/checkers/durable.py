@@ -27,8 +27,6 @@ _SAVED_VOTE: Final = re.compile(r"durableShard \d;(?P<term>\d+);\d;(?P<chosen>\w
 
 
 class Term(NamedTuple):
-    """A term of one shard."""
-
     shard_id: str
     number: int
 

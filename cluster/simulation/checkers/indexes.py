@@ -24,8 +24,6 @@ _DROPS: Final = (b"ft.dropindex", b"flushall", b"flushdb")
 
 
 class Schema(NamedTuple):
-    """The definition of an index."""
-
     on: str
     path: str
     number_of: Callable[[Value], int | None]

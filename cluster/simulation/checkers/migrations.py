@@ -96,7 +96,6 @@ class Migrations(Rule):
         return {slot: grant for slot, grant in self.grants.items() if grant.attempt == attempt}
 
     def note_promotion(self, successor: Node) -> None:
-        """Note that a replica has become a master."""
         for grant in self.grants.values():
             grant.is_interrupted |= any(master in grant.masters for master in self.world.shard_of(successor))
 

@@ -44,8 +44,6 @@ class Branch:
 
 @attrs.define
 class ItemHistory:
-    """The checker's knowledge of one item."""
-
     main: Branch = attrs.field(factory=Branch)
     divergent: dict[Node, Branch] = attrs.field(factory=dict)
     committed: int = 0
@@ -186,7 +184,6 @@ class Replies(Rule):
             self._branch(attempt.item, attempt.node).values.append(None)
 
     def acknowledged_write(self, attempt: Attempt, value: Value) -> None:
-        """Note the reply to a write."""
         item, node = attempt.item, attempt.node
         self.writes += 1
         self.lost["old master"] += node in self._records[item].divergent

@@ -51,7 +51,6 @@ _Result = TypeVar("_Result")
 
 
 def address_of(index: int) -> str:
-    """Return the address of the node with this index."""
     return f"10.0.{index // 250}.{index % 250 + 1}"
 
 

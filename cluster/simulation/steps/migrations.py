@@ -46,8 +46,6 @@ MIGRATE_MS: Final = 5000
 
 
 class MigrationRequest(NamedTuple):
-    """A migration that an operator requests."""
-
     source: Node
     target: Node
     slots: int

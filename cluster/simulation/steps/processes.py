@@ -82,7 +82,6 @@ def _start(node: Node) -> None:
 
 
 def start_others(world: World, nodes: list[Node]) -> None:
-    """Start all nodes but these."""
     for node in world.present:
         if node not in nodes:
             node.start_when_down()
