@@ -67,6 +67,7 @@ _PERSISTENCE_LEVEL_DIRECTIVES = ("appendonly", "appendfsync", "save", "shutdown-
 Replicas must know it, because only one that is at least as safe may take over in a fast failover.
 """
 _KEEP_CONTEXTS = ("tls-auth-clients", "tls-auth-clients-user", "tls-auto-reload-interval", "tls-session-cache-size")
+"""The TLS directives that can change without reading the certificates again."""
 _TLS_DIRECTIVES = [row.name for row in TABLE if row.name.startswith("tls-") and row.name not in _KEEP_CONTEXTS]
 """The directives after whose change the TLS contexts are built anew."""
 

@@ -41,7 +41,7 @@ class SlowLog:
     """The last requests of one kind, newest first."""
 
     def __init__(self, max_entries: Callable[[], int]) -> None:
-        """After a lower limit, the log shrinks with its next entry, as in Redis."""
+        """``max_entries`` returns the limit. If it is lowered, the log shrinks with its next entry, as in Redis."""
         self.entries: deque[SlowEntry] = deque()
         self._max_entries = max_entries
         self.text_bytes = 0
