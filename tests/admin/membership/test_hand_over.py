@@ -83,6 +83,29 @@ def test_a_replica_is_replaced_without_a_failover() -> None:
     assert not any(words[1:2] == [b"FAILOVER"] for _, words in cluster.trace)
 
 
+@pytest.mark.slow
+def test_a_former_master_that_its_replicas_still_name_gets_no_second_failover() -> None:
+    cluster = six_nodes()
+    former, old_replica, successor, new_replica = (cluster.nodes[index] for index in (0, 3, 6, 7))
+    pairs = f"{OLD[0]}={NEW[0]}", f"{OLD[3]}={NEW[1]}"
+
+    def stop(_node: ModelNode, command: Sequence[bytes]) -> None:
+        if command[1:2] == [b"FORGET"]:
+            raise KeyboardInterrupt
+
+    cluster.before = stop
+    with pytest.raises(AdminError, match="Interrupted"):
+        run(cluster, *pairs)
+    cluster.before = lambda _node, _command: None
+    old_replica.master_id = new_replica.master_id = former.node_id
+    cluster.trace.clear()
+
+    run(cluster, *pairs)
+
+    assert len(successor.slots) == 5461
+    assert not any(words[1:2] == [b"FAILOVER"] for _, words in cluster.trace)
+
+
 @pytest.mark.parametrize("steps", [1, 8, 13, 14, 20, 40])
 @pytest.mark.slow
 def test_stopped_after_any_step_it_can_be_repeated(steps: int) -> None:
