@@ -24,7 +24,7 @@ from cluster.store.keyspace.streams import StreamValue
 from cluster.store.persistence import intset, listpack, stream_layout, ziplist
 from cluster.store.persistence.rdb_cursor import Cursor, parse_double
 from cluster.store.persistence.rdb_format import RdbType
-from cluster.store.persistence.rdb_values import DAMAGED_HASH, EmptyValue, read_list_nodes, readable_entries
+from cluster.store.persistence.rdb_values import DAMAGED_HASH, EmptyValue, checked, read_list_nodes, readable_entries
 from cluster.store.persistence.stream_extent import STREAM_VERSIONS
 
 DUPLICATES: Final = "listpack with dup elements; the first one is kept"
@@ -101,10 +101,11 @@ def _read_zset_listpack(cursor: Cursor) -> dict[bytes, float]:
 
 
 def _read_zset_ziplist(cursor: Cursor) -> dict[bytes, float]:
-    entries = list(ziplist.entries(cursor.string()))
+    complaint = "Zset ziplist integrity check failed."
+    entries = list(checked(cursor, ziplist.entries(cursor.string()), complaint))
     pairs = dict(zip(entries[::2], entries[1::2], strict=False))
     if len(pairs) * 2 != len(entries):
-        raise cursor.error("Zset ziplist integrity check failed.")
+        raise cursor.error(complaint)
     return _scores(cursor, pairs)
 
 

@@ -93,14 +93,14 @@ def _read_list(cursor: Cursor) -> ListValue:
 
 def _unpacked(cursor: Cursor, entries_of: _Entries, complaint: str) -> tuple[list[bytes], Iterator[bytes]]:
     """Read the entries of a structure that is stored as a string: a list if they are few, else an iterator."""
-    entries = _checked(cursor, entries_of(cursor.string()), complaint)
+    entries = checked(cursor, entries_of(cursor.string()), complaint)
     few = list(islice(entries, 2 * MANY + 1))
     if len(few) <= 2 * MANY:
         return few, iter(())
     return [], chain(few, entries)
 
 
-def _checked(cursor: Cursor, items: Iterator[_T], complaint: str) -> Iterator[_T]:
+def checked(cursor: Cursor, items: Iterator[_T], complaint: str) -> Iterator[_T]:
     """Pass on the items of a decoder, and replace its error by Redis's."""
     try:
         yield from items
@@ -124,7 +124,7 @@ def _append_listpack(elements: ListValue, blob: bytes, cursor: Cursor) -> None:
     if nodes := packed_nodes(blob):
         elements.push_nodes(nodes)
         return
-    for portion in _checked(cursor, listpack.portions(blob), _DAMAGED_LIST_NODE):
+    for portion in checked(cursor, listpack.portions(blob), _DAMAGED_LIST_NODE):
         elements.push_right(portion)
 
 
@@ -137,7 +137,7 @@ def _not_empty(elements: ListValue) -> ListValue:
 def _read_ziplists(count: int, complaint: str, cursor: Cursor) -> ListValue:
     elements = ListValue()
     for _ in range(count):
-        for portion in batches(_checked(cursor, ziplist.entries(cursor.string()), complaint)):
+        for portion in batches(checked(cursor, ziplist.entries(cursor.string()), complaint)):
             elements.push_right(portion)
     return _not_empty(elements)
 

@@ -285,6 +285,15 @@ def test_damage_in_redis_words(code: int, data: bytes, words: str) -> None:
     assert parse_error(one(code, data), LoadPolicy(accepts_damage=False)).endswith(f"-> {words}")
 
 
+@pytest.mark.parametrize("accepts_damage", [False, True])
+@pytest.mark.parametrize("members", [10, 800, 3000])
+def test_a_damaged_ziplist_is_refused_in_redis_words_after_an_invalid_score(members: int, accepts_damage: bool) -> None:
+    blob = bytearray(ziplist([b"first", b"no number", *range(2 * members)]))
+    blob[8] ^= 1  # The count, which is checked last.
+    error = parse_error(one(RdbType.ZSET_ZIPLIST, stored(bytes(blob))), LoadPolicy(accepts_damage=accepts_damage))
+    assert error.endswith("-> Zset ziplist integrity check failed.")
+
+
 @pytest.mark.parametrize(
     "data",
     [
