@@ -33,7 +33,6 @@ from typing import Any, Final, TypeVar
 from cluster.base.errors import DeepDamage, RdbError
 from cluster.base.native.members import MEMBER_TABLE, MemberTable, RankedTable, ranked
 from cluster.base.native.snapshots import packed_nodes
-from cluster.base.resp.long_replies import batches
 from cluster.base.settings import Settings
 from cluster.store.keyspace.hashes import HashValue
 from cluster.store.keyspace.lists import ListValue
@@ -63,6 +62,7 @@ _DAMAGED_LIST_NODE: Final = "Listpack integrity check failed."
 _T = TypeVar("_T")
 _Entries = Callable[[bytes], Iterator[bytes]]
 _LIST_PORTION: Final = 256
+_ZIPLIST_PORTION: Final = 1024
 MANY: Final = 512
 """Collections with more elements are read directly into a table, without a list or dict of all elements. Loading a file
 therefore allocates at most ten times its size."""
@@ -137,7 +137,8 @@ def _not_empty(elements: ListValue) -> ListValue:
 def _read_ziplists(count: int, complaint: str, cursor: Cursor) -> ListValue:
     elements = ListValue()
     for _ in range(count):
-        for portion in batches(checked(cursor, ziplist.entries(cursor.string()), complaint)):
+        entries = checked(cursor, ziplist.entries(cursor.string()), complaint)
+        while portion := list(islice(entries, _ZIPLIST_PORTION)):
             elements.push_right(portion)
     return _not_empty(elements)
 
