@@ -182,9 +182,10 @@ def write_commands(
         write(_encode(tuple(words)))
     for source in options.functions:
         write(_encode((b"FUNCTION", b"LOAD", source)))
-    count = next_progress = 0
+    count = 0
     for database in filter(len, keyspace.databases):
         write(_encode((b"SELECT", b"%d" % database.index)))
+        next_progress = count
         for values, expires in database.parts():
             for written in write_table(values, expires, write, one_by_one=bool(options.key_save_delay_us)):
                 if options.key_save_delay_us:
