@@ -15,12 +15,16 @@ from cluster.base.errors import RdbError
 from cluster.base.native.listpack_entries import encode_listpack
 from cluster.base.native.rdb_strings import encode_length, encode_string
 from cluster.store.keyspace.consumer_groups import ENTRIES_READ_UNKNOWN
+from cluster.store.keyspace.hashes import HashValue
+from cluster.store.keyspace.lists import ListValue
+from cluster.store.keyspace.sets import SetValue
+from cluster.store.keyspace.sorted_sets import SortedSetValue
 from cluster.store.keyspace.stream_ids import MAX_ID
 from cluster.store.keyspace.streams import StreamValue
 from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.store.persistence.rdb_format import RdbType
 from cluster.store.persistence.rdb_reader import LoadPolicy
-from cluster.store.persistence.rdb_values import DECODERS, EmptyValue
+from cluster.store.persistence.rdb_values import DECODERS, DEFAULTS, EmptyValue
 from tests.store.persistence.compact_samples import intset_of, stored, stream, stream_node, ziplist, zipmap
 from tests.store.persistence.rdb_samples import (
     every_kind_loadable,
@@ -188,6 +192,16 @@ SAMPLES: list[tuple[RdbType, bytes, Any]] = [
     (RdbType.STREAM_LISTPACKS, stream([], 0, 9, 0), empty_stream(1)),
 ]
 NAMES = [f"{code.name}-{number}" for number, (code, *_rest) in enumerate(SAMPLES)]
+FACTORIES = {code: build for code, (_read, build) in DECODERS.items()}
+"""The real ones, which the fixture ``loadable`` replaces."""
+CLASSES = {
+    "STRING": bytes,
+    "LIST": ListValue,
+    "SET": SetValue,
+    "HASH": HashValue,
+    "ZSET": SortedSetValue,
+    "STREAM": StreamValue,
+}
 
 
 @pytest.fixture(autouse=True)
@@ -202,6 +216,7 @@ def test_layouts(code: RdbType, data: bytes, expected: Any) -> None:
     plain = read_decoded(code, cursor)
     assert (described(plain) if isinstance(plain, StreamValue) else shown(plain)) == expected
     assert cursor.position == len(data)
+    assert type(FACTORIES[code](plain, DEFAULTS)) is CLASSES[code.name.partition("_")[0]]
 
 
 def test_every_type_that_holds_data_has_a_sample() -> None:
