@@ -127,7 +127,8 @@ class _Reader:
         node.config_epoch = self._number(epoch, _UINT64_MAX)
         if node.is_replica and not master_id.startswith("-"):
             node.config_epoch = 0  # The line shows the epoch of its master.
-        self.slots.append((node, list(filter(None, map(self._slot_field, words[_FIELDS_BEFORE_SLOTS:])))))
+        pieces = [self._slot_field(word) for word in words[_FIELDS_BEFORE_SLOTS:]]
+        self.slots.append((node, [piece for piece in pieces if piece is not None]))
 
     def _slot_field(self, piece: str) -> SlotRange | OpenSlot | None:
         """Read a slot, a range or an open slot.

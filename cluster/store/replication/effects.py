@@ -42,7 +42,8 @@ class Value:
         return type(other) is type(self) and all(getattr(self, name) == getattr(other, name) for name in names)
 
     def __repr__(self) -> str:
-        return f"{type(self).__name__}({', '.join(repr(getattr(self, name)) for name in self.__match_args__)})"
+        fields = ", ".join(f"{name}={getattr(self, name)!r}" for name in self.__match_args__)
+        return f"{type(self).__name__}({fields})"
 
 
 class Log(Value):
@@ -104,7 +105,8 @@ class AnswerWait(Value):
     replicas: int
 
     def __init__(self, waiter: AckWaiter, replicas: int) -> None:
-        self.waiter, self.replicas = waiter, replicas
+        self.waiter = waiter
+        self.replicas = replicas
 
 
 class CollectEffects(Value):
