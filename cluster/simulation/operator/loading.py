@@ -65,7 +65,7 @@ def content_of(world: World, servers: Iterable[Node]) -> Content:
 
 def changes_in(world: World) -> object:
     """Return a cheap fingerprint that changes whenever an item or a slot owner does."""
-    return [world.checker.files[node].versions for node in world.nodes], dict(world.checker.owners.of)
+    return [world.checker.files[node].values for node in world.nodes], dict(world.checker.owners.of)
 
 
 def _fed_by(master: Node) -> list[str]:
