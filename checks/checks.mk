@@ -106,10 +106,12 @@ test-clients: $(VENV)/.development
 test-wheels: | $(BIN)/python
 	@MORE_PYTHONS="$(MORE_PYTHONS)" checks/release/scripts/test-wheels
 
-# Test the C code with gcc's address sanitizer.
+# Test the C code with gcc's address sanitizer. Such a build has no slabs and writes to pages of its own, so two tests do not apply.
 test-sanitizer: $(VENV)/.development
 	CC="gcc -g -fsanitize=address" LD_PRELOAD="$$(gcc -print-file-name=libasan.so) $$(gcc -print-file-name=libstdc++.so)" \
 		ASAN_OPTIONS=detect_leaks=0 PYTHONMALLOC=malloc $(BIN)/python -m pytest --capture=sys --hypothesis-profile=quick \
+		--deselect tests/base/native/test_table.py::test_slabs_fit_the_size_class_of_4_kb \
+		--deselect tests/base/native/test_table.py::test_an_eviction_after_a_fork_copies_few_pages \
 		tests/base/native tests/store/keyspace/test_packed.py tests/store/persistence/test_kernel.py tests/store/persistence/test_lzf.py \
 		tests/commands/test_existence.py tests/node/migration/test_import_stream.py \
 		tests/store/scripting/test_libraries_in_c.py tests/store/scripting/test_json_in_c.py tests/store/scripting/test_script_sandbox.py $(PYTEST_ARGS)

@@ -477,7 +477,6 @@ def test_slabs_of_deleted_keys_are_freed_although_some_keys_survive(compiled: Mo
         assert allocated() < full_bytes / 5
 
 
-@pytest.mark.skipif("libasan" in os.environ.get("LD_PRELOAD", ""), reason="a build for the sanitizer has no slabs")
 def test_slabs_fit_the_size_class_of_4_kb(compiled: ModuleType) -> None:
     _, table = new(compiled)
     with traced_memory():
@@ -516,7 +515,6 @@ def test_slots_keep_their_keys_in_order_when_others_are_removed(compiled: Module
 
 @pytest.mark.isolated
 @pytest.mark.linux
-@pytest.mark.skipif("libasan" in os.environ.get("LD_PRELOAD", ""), reason="the sanitizer writes to pages of its own")
 def test_an_eviction_after_a_fork_copies_few_pages(compiled: ModuleType) -> None:
     clock, table = new(compiled, has_slots=True)
     for number in range(60_000):
