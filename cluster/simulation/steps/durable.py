@@ -128,7 +128,8 @@ def misspell(replica: Node, word: str) -> None:
     def tamper(end: Endpoint, data: bytes) -> Iterable[tuple[bytes, int]]:
         nonlocal is_due
         assert end.peer is not None and usual is not None
-        if is_due and end.port == PORT and end.peer.host is replica and replica.is_durable and word.encode() in data:
+        is_stream = end.port == PORT and not end.is_outbound and end.peer.host is replica
+        if is_due and is_stream and replica.is_durable and word.encode() in data:
             is_due, data = False, data.replace(word.encode(), f"{word[:-1]}_".encode(), 1)
             replica.expected_errors += 1
         return usual(end, data)
