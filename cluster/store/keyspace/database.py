@@ -411,9 +411,9 @@ class Database:
 
     def delete_unexpired(self, key: bytes, *, lazily: bool) -> bool:
         """Delete a key if it :meth:`exists`. This does not copy a small value out of the table to examine it."""
+        self.keyspace.has_begun_write = True
         if not self.table.remove_simple(key):
             return self.exists(key) and self.delete(key, lazily=lazily)
-        self.keyspace.has_begun_write = True
         self.changed(key)
         return True
 
