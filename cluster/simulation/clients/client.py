@@ -185,8 +185,18 @@ class Client:
 
     @property
     def _master(self) -> Node:
-        """The node that answers. A plain port passes requests on to the master."""
-        return self._node if self._port == PORT else self._node.master
+        """The node that answers. A plain port passes requests on to the master.
+
+        A replica that becomes a master, as by CLUSTER RESET, briefly keeps its connections to its former master.
+        """
+        node, connection = self._node, self._connections.get((self._node, self._port))
+        if self._port == PORT:
+            return node
+        if connection is not None and node.is_master and node.server.plain is not None:
+            for relay in node.server.plain.closing.relays:
+                if connection.leads_to(node.process.descriptors.get(relay.client.fileno())):
+                    return self._world.node_at(relay.node.ip) or node
+        return node.master
 
     def _choose_node(self) -> None:
         """Choose a node: one with a plain port, one that a Sentinel names, or one that claims the slot."""

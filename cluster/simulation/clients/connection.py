@@ -36,6 +36,10 @@ class Connection:
     def is_open(self) -> bool:
         return not (self._end.is_broken or self._end.has_input_ended or self._end.is_gone)
 
+    def leads_to(self, descriptor: object) -> bool:
+        """Return whether a descriptor of the server is the other end of this connection."""
+        return isinstance(descriptor, Endpoint) and descriptor.peer is self._end
+
     def send(self, requests: list[list[Word]], on_replies: Callable[[list[Reply]], None]) -> None:
         """Send a pipeline. ``on_replies`` gets one reply for each request, and must not let time pass."""
         self._waiting.append((len(requests), on_replies))
