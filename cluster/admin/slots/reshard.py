@@ -18,7 +18,7 @@ import attrs
 from cluster.admin.cli_context import Context
 from cluster.admin.console import ProgressBar
 from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
-from cluster.admin.inspection.check import check_cluster, repair_hint
+from cluster.admin.inspection.check import check_cluster, repair_hint, require_current
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.lookup import find_node
 from cluster.admin.nodes.node_table import slot_ranges
@@ -99,6 +99,7 @@ def reshard(context: Context, view: ClusterView, request: ReshardRequest, option
     )
     has_problems = bool(check_cluster(context, view).errors)
     if has_problems and not any(job.is_open for job in jobs):  # Nodes disagree while a job's slots change hands.
+        require_current(view)
         raise problems
     plan = (_plan_by_count if request.ranges is None else _plan_by_ranges)(context, view, request, jobs)
     if plan is None:

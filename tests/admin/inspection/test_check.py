@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from cluster.admin.address import Address
-from cluster.admin.inspection.check import Findings, run_check
+from cluster.admin.errors import Refused
+from cluster.admin.inspection.check import Findings, require_healthy, run_check
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import FakeUser, person_at
@@ -117,6 +118,18 @@ def test_nodes_that_disagree() -> None:
 
     assert not check(person, cluster.nodes[0].address).is_healthy
     assert "[ERR] Nodes don't agree about configuration!\n" in person.seen
+
+
+def test_a_disagreement_during_a_change_of_owner_gets_the_advice_to_wait() -> None:
+    cluster = three_masters()
+    person, (old, new, _) = person_at(cluster), cluster.nodes
+    view = load_view(person.context, old.address)
+    new.owners[7] = new.node_id
+
+    with pytest.raises(Refused, match="Slots or roles changed") as refused:
+        require_healthy(person.context, view, "shrinking")
+
+    assert refused.value.hint.startswith("Wait until")
 
 
 @pytest.mark.slow
