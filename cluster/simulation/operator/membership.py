@@ -78,6 +78,14 @@ class Join(Change):
             return "add-node", contact(node), other, *role
         return ("replicate", contact(node), role[1]) if role else ("meet", other, contact(node))
 
+    def has_succeeded(self) -> bool:
+        return self.cli.status == 0 or self._has_reported_migration()
+
+    def _has_reported_migration(self) -> bool:
+        """Return whether the CLI has rightly said that the node has left its new master, for an orphaned one."""
+        has_migrated = self.world.checker.roles.migrated_ms.get(self._node, -1) >= self._began_ms
+        return has_migrated and self.cli.status == 1 and self.cli.has_printed("is no longer a replica of")
+
     def missing(self, nodes: list[Node]) -> str:
         node = self._node
         if node not in nodes or not self.is_undisturbed():
@@ -86,7 +94,7 @@ class Join(Change):
             return f"no node knows {node}"
         if self._peer is None or self.world.checker.roles.migrated_ms.get(self._peer, -1) >= self._began_ms:
             return ""  # Replica migration has taken the peer to another shard.
-        is_elsewhere = node not in self.world.shard_of(self._peer)
+        is_elsewhere = node not in self.world.shard_of(self._peer) and not self._has_reported_migration()
         return f"{node} is not in the shard of {self._peer}" if is_elsewhere else ""
 
 
