@@ -594,3 +594,13 @@ def test_the_peers_of_a_stopping_node_keep_its_hostname_and_zone() -> None:
     perform(world, f"stop {replica.name}; wait 100")
 
     assert (seen.is_stopping, seen.hostname, seen.profile.availability_zone) == (True, "db.example", "north")
+
+
+def test_update_ends_and_the_operator_repairs_a_shard_that_has_lost_all_its_data() -> None:
+    world = formed(6, 1, appendonly=False, save="", cluster_stop_wait=0)
+    perform(world, "name master0 =lost; name replica-of-lost =last; send lost CONFIG SET appendonly yes; wait 600")
+
+    perform(world, "call-operator; kill lost; erase lost; start lost; update last")
+
+    assert "not in sync" in str(reason_to_wait(world.names["last"][0].server))
+    perform(world, "heal")

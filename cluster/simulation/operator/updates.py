@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import Final
 
+from cluster.extensions.bootstrap.waiting import LOST_FILES
 from cluster.gossip.extensions import persistence_levels
 from cluster.node.metrics.readiness import reason_to_wait
 from cluster.simulation.checkers.sharing import PASSWORD
@@ -22,11 +23,15 @@ def update(world: World, nodes: list[Node]) -> Iterator[Wait]:
     """Restart nodes from the last one on, each when the one before it is ready. Other nodes may be down meanwhile."""
     for node in sorted(nodes, key=lambda node: -node.index):
         world.clients.hurry(200)
-        yield from _restart(world, node)
+        if not (yield from _restart(world, node)):
+            return
 
 
-def _restart(world: World, node: Node) -> Iterator[Wait]:
-    """Send SIGTERM, and SIGKILL after the grace period. Start the node, and wait until it is ready."""
+def _restart(world: World, node: Node) -> Generator[Wait, None, bool]:
+    """Send SIGTERM, and SIGKILL after the grace period. Start the node, and wait until it is ready.
+
+    Return False if the update must end here, because only the operator on call can repair the node's shard.
+    """
     process = node.process
     node.shut_down()
     yield Wait(world.patience_ms, lambda: not process.is_alive)
@@ -35,9 +40,20 @@ def _restart(world: World, node: Node) -> Iterator[Wait]:
     node.start_when_down()
     for _ in range(WAIT_MS_MAX // _PROBE_MS):
         if node.is_ready and node.is_awake and reason_to_wait(node.server) is None:
-            return
+            return True
+        if world.operator is not None and _has_lost_all_data(world.shard_of(node)):
+            return False
         yield Wait(_PROBE_MS)
     world.fail(f"{node} blocks the update: {reason_to_wait(node.server) if node.is_ready else 'it does not run'}")
+
+
+def _has_lost_all_data(shard: list[Node]) -> bool:
+    """Return whether an empty node awaits its predecessor's files, and no node of its shard has a key."""
+    return (
+        all(node.is_ready and node.is_awake and not node.is_loading for node in shard)
+        and any(LOST_FILES in (reason_to_wait(node.server) or "") for node in shard)
+        and all(node.command("DBSIZE") == 0 for node in shard)
+    )
 
 
 def expect_even_zones(world: World, _nodes: list[Node]) -> None:
