@@ -45,6 +45,7 @@ _SAVES: Final = ("Background saving started", "DB saved on disk")
 _FAILS_IN_LOAD: Final = "sending an error to its AOF-loading-client"
 _DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
 """A cache sets its cluster-wide shutdown snapshot aside, so that a later restart does not load stale data."""
+_RECORD: Final = f"{NODES_CONF}.files"
 
 
 class Copy(NamedTuple):
@@ -55,6 +56,8 @@ class Copy(NamedTuple):
     snapshot: int
     grants: int
     """The number of slots that atomic slot migrations had granted by then. A start deletes the keys of a later one."""
+    record: bytes | None
+    """The file by which a cluster node recognises its own data files."""
 
 
 def _is_data(path: str) -> bool:
@@ -253,11 +256,19 @@ class FileChecker(Rule):
         """Return whether exactly this copy was restored, and no slot has migrated since it was made."""
         return copy.files == _data_files(node) and copy.grants == self.world.checker.migrations.grant_count
 
+    def has_backup(self, node: Node) -> bool:
+        """Before a start: return whether an operator has put back the copied data files, but not their record."""
+        copy = self._copies.get(node)
+        if copy is None or not copy.files or not any(map(_is_data, node.disk.edited)):
+            return False
+        return copy.files == _data_files(node) and copy.record != node.disk.read(_RECORD)
+
     def copied(self, node: Node) -> None:
         """Called when an operator copies the directory of a server."""
         if self.shows_data(node):
             lower_bounds = self._logs[node].written, self._snapshots[node].lower_bound_at_start()
-            self._copies[node] = Copy(_data_files(node), *lower_bounds, self.world.checker.migrations.grant_count)
+            grants = self.world.checker.migrations.grant_count
+            self._copies[node] = Copy(_data_files(node), *lower_bounds, grants, node.disk.read(_RECORD))
 
     def started(self, node: Node) -> None:
         state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]

@@ -23,6 +23,8 @@ class NewestData(Rule):
         has_list = any(path.endswith((".replicas", "nodes.conf")) for path in node.disk.files(DIR))
         if not has_list:  # Only a real start is slow enough for replicas to get into the queue of its port.
             self._sources[node] = []
+        if self.world.checker.files.has_backup(node):  # A backup wins, even if it has no keys.
+            self._sources[node] = []
 
     def ended(self, node: Node) -> None:
         self.poll()
