@@ -174,8 +174,9 @@ def coordinated_failover(shard: Shard) -> None:
 
 
 def sentinel_failover(shard: Shard) -> None:
+    """Return when the master has begun to hand over, or the Sentinel has replaced it because it is busy."""
     eventually(lambda: shard.group.sentinels[0].call("SENTINEL", "FAILOVER", NAME), ignore=NOT_YET)
-    shard.group.await_new_master(shard.old)
+    eventually(lambda: "FAILOVER requested" in shard.old.log_text() or shard.group.current_master() is shard.new)
 
 
 CHANGES = {
@@ -192,7 +193,7 @@ CHANGES |= {
 }
 CHANGES |= {
     "takeover": Change(partial(forced_failover, "TAKEOVER")),
-    "sentinel": Change(sentinel_failover, mode="sentinel"),
+    "sentinel": Change(sentinel_failover, lambda shard: shard.group.await_new_master(shard.old), "sentinel"),
     # A busy master refuses these two commands, so it gets them when the work has been released.
     "replicaof": Change(lambda shard: shard.new.call("REPLICAOF", "NO", "ONE"), follow_new_master, "standalone"),
     "coordinated": Change(lambda _shard: None, coordinated_failover, "standalone", is_lossless=True),
@@ -380,6 +381,9 @@ def migrate(shard: Shard) -> Phases:
     assert places
     if shard.change.is_lossless:
         assert (reply, places) == (b"OK", [target])
+    elif shard.change is CHANGES["sentinel"]:  # The handover has waited for the MIGRATE.
+        shard.expect(reply, b"OK")
+        assert places == [target]
 
 
 CONCURRENT = (wait_for_replicas, open_transaction, watched_key, blocked_writers, blocked_reader, subscriber)
