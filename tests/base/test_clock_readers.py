@@ -14,7 +14,6 @@ pytestmark = pytest.mark.ci
 READERS = {
     "commands/connection.py": "the overflow of a timeout",
     "commands/large_values.py": "the time to live of a moved key",
-    "commands/management/cluster_setslot.py": "the overflow of a timeout",
     "commands/management/migrate.py": "the time to live of a moved key",
     "commands/management/server.py": "TIME",
     "commands/stream_reading.py": "the idle time of an entry",
