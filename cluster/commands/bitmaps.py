@@ -148,7 +148,6 @@ def bitop(client: Session, argv: list[bytes]) -> bytes:
     if result:
         db.put(target, result)
         db.notify("$", b"set", target)
-    elif db.claim(target) is not None:
-        db.delete(target)
+    elif db.delete(target):  # An expired key counts too: no lookup has deleted it yet.
         db.notify("g", b"del", target)
     return integer(len(result))

@@ -167,8 +167,7 @@ def _store(client: Session, key: bytes, members: Iterable[bytes], event: bytes) 
         result.choose_encoding(client.server.settings)
         db.put(key, result)
         db.notify("s", event, key)
-    elif db.claim(key) is not None:
-        db.delete(key)
+    elif db.delete(key):  # An expired key counts too: no lookup has deleted it yet.
         db.notify("g", b"del", key)
     return integer(len(result))
 

@@ -170,6 +170,16 @@ def test_any_requests_are_followed_by_the_same_events(pair: EventPair, steps: li
     pair.same("pushes", *pair.stop_listening())
 
 
+@pytest.mark.parametrize(
+    "text", ["SINTERSTORE {t}b {t}c", "SDIFFSTORE {t}b {t}c", "SORT {t}c STORE {t}b", "BITOP OR {t}b {t}c"]
+)
+def test_an_empty_result_deletes_an_expired_destination_with_the_event_del(pair: EventPair, text: str) -> None:
+    pair.begin()
+    pair.assert_same_reply(0, (b"SET", b"{t}b", b"1"))
+    pair.let_expire(0, b"{t}b")
+    pair.assert_same_reply(0, tuple(text.encode().split()))
+
+
 def test_every_command_that_writes(pair: EventPair) -> None:
     """The random test may miss some cases. This one covers the effects of all write commands on keys."""
     pair.begin()
