@@ -482,7 +482,7 @@ class AppendOnlyFile:
         """Switch the AOF on (CONFIG SET appendonly yes, or after a full synchronisation); return False on failure."""
         assert self.state is AofState.OFF
         self.state = AofState.WAIT_REWRITE
-        log = self._host.log
+        log, old_file_number = self._host.log, self.file_number
         if self._host.child_is_active() and not self.rewrites.is_running:
             self.rewrites.scheduled = True
             log(
@@ -513,7 +513,8 @@ class AppendOnlyFile:
                 )
                 return False
         self._last_sync_unix_s = clock.system_unix_ms() // 1000
-        if self._sync_errno:
+        # A member of a durable shard has already written to the new file, which the rewrite does not replace.
+        if self._sync_errno and self._damaged_file_number <= old_file_number:
             log("warning", "AOF reopen, just ignore the AOF fsync error in bio job")
             self._sync_errno = 0
         if self._write_errno:

@@ -13,6 +13,7 @@ from cluster.base.errors import CommandError
 from cluster.node.durable import disk_monitor
 from cluster.simulation.checkers.syncs import has_hole
 from cluster.simulation.machines.node import Node
+from cluster.simulation.steps.admin_commands import new_history
 from cluster.simulation.system.files import SimulatedFiles
 from cluster.store.persistence import aof_rewrite
 from cluster.store.persistence.aof_adapter import AofState
@@ -223,3 +224,24 @@ def test_a_member_whose_fsync_fails_during_its_start_repairs_the_file_and_loses_
 
     shard.until(lambda: reply.has_left, 60_000)
     assert shard.values(member) == [1, 2] and not has_hole(member)
+
+
+@pytest.mark.ci
+def test_a_failed_first_fsync_of_a_new_aof_never_counts_as_synced() -> None:
+    shard = ShardHarness(2, appendfsync="always", **LONG)
+    master, member = shard.nodes
+    member.disk.page_bytes = 16  # Later writes must not fill the hole.
+    aof, adapter = member.server.aof, adapter_of(member)
+    aof_begun = type(adapter).aof_begun
+
+    def fail_first_fsync(_adapter: object) -> None:
+        member.fail_call("sync", "error")
+        aof_begun(adapter)
+
+    with mock.patch.object(type(adapter), "aof_begun", fail_first_fsync):
+        new_history(master)
+        shard.until(lambda: member.has_logged("Fail to fsync the AOF file"))
+    reply = shard.write(master, 1)
+
+    shard.until(lambda: reply.has_left)
+    assert aof.has_synced(aof.position) and not has_hole(member)
