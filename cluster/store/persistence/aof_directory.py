@@ -54,7 +54,11 @@ class AofDirectory:
         path = self.path("")
         if not MACHINE.files.isdir(path):
             MACHINE.files.mkdir(path, DATA_DIRECTORY_MODE)
-            sync_directory(self.parent)
+            try:
+                sync_directory(self.parent)
+            except OSError:
+                MACHINE.files.rmdir(path)  # Otherwise the next attempt would take its name for synced.
+                raise
 
     def sync(self) -> None:
         """Make the names in the directory durable, or report the failure."""

@@ -12,7 +12,7 @@ import pytest
 
 from cluster.base import system
 from cluster.store.persistence.aof_rewrite import FAILURES_BEFORE_LIMIT
-from tests.store.persistence.aof_harness import SELECT_0, Died, Harness, Host, opened
+from tests.store.persistence.aof_harness import SELECT_0, Died, Harness, Host, make, opened
 from tests.support.wire import encode
 
 pytestmark = pytest.mark.usefixtures("now")
@@ -318,3 +318,13 @@ def test_a_start_syncs_the_manifest_that_it_has_found(tmp_path: Path, monkeypatc
     given_directories_that_fail_to_sync(monkeypatch)
 
     assert opened(tmp_path).aof.write_error == errno.EIO
+
+
+def test_a_failed_fsync_of_a_new_aof_directory_is_repeated(tmp_path: Path) -> None:
+    """A power cut could remove the directory, with all files that were synced in it."""
+    bench = make(tmp_path)
+    with pytest.MonkeyPatch.context() as patch:
+        given_directories_that_fail_to_sync(patch)
+        for _attempt in range(2):
+            with pytest.raises(OSError, match="Input/output error"):
+                bench.aof.directory.create()
