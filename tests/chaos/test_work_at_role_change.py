@@ -445,6 +445,32 @@ def test_work_in_progress(work: str, change: str) -> None:
         assert not [node for node in shard.nodes if "Traceback" in node.log_text()]
 
 
+@pytest.mark.ci
+def test_sentinel_failover_aborts_during_a_long_migrate_and_loses_no_write() -> None:
+    """Redis promotes the replica, which then keeps the migrated key and lacks the old master's later writes."""
+    with ExitStack() as stack:
+        shard = Shard(stack, CHANGES["sentinel"], needs_target=False)
+        sentinel, target = shard.group.sentinels[0], stack.enter_context(OurNode())
+        sentinel.call("SENTINEL", "SET", NAME, "failover-timeout", 1000)  # It limits the pause of writes.
+        shard.old.call("SET", "f", "moving")
+        shard.wait_for_same_data()
+        target.pause()
+        mover = shard.block("MIGRATE", "127.0.0.1", target.port, "f", 0, 60_000)
+
+        sentinel_failover(shard)
+        assert shard.group.current_master() is shard.old
+        writer = shard.send("SET", "during", 1)
+        shard.wait_for_log("-failover-abort-", [sentinel])
+        target.resume()
+
+        assert (mover.reply(), writer.reply()) == (b"OK", b"OK")
+        shard.wait_for_same_data()
+        assert shard.group.current_master() is shard.old
+        assert [shard.group.role(node) for node in shard.nodes] == ["master", "slave"]
+        assert shard.new.call("MGET", "during", "f") == [b"1", None]
+        assert target.call("GET", "f") == b"moving"
+
+
 @pytest.mark.release
 def test_a_replica_takes_over_during_its_own_busy_script() -> None:
     with ExitStack() as stack:
