@@ -402,7 +402,7 @@ class Database:
         return None
 
     def delete(self, key: bytes, *, lazily: bool = False) -> bool:
-        """Remove a key and signal the change; return False if there is none. Look expired keys up before the call."""
+        """Remove a stored key, even an expired one, and signal the change; return False if there is none."""
         if not (self.unlink(key) if lazily else self.remove(key)):
             return False
         self.keyspace.dirty += 1
