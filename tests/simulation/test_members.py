@@ -15,6 +15,7 @@ from cluster.node.metrics.page import Page
 from cluster.node.metrics.readiness import reason_to_wait
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, NODES_CONF, PLAIN_PORT, PORT, Node
+from cluster.simulation.operator import updates
 from cluster.simulation.script import perform
 from cluster.simulation.steps.members import move
 from cluster.simulation.world import World
@@ -604,3 +605,14 @@ def test_update_ends_and_the_operator_repairs_a_shard_that_has_lost_all_its_data
 
     assert "not in sync" in str(reason_to_wait(world.names["last"][0].server))
     perform(world, "heal")
+
+
+def test_update_fails_at_an_empty_shard_whose_disk_no_fault_has_erased(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(updates, "WAIT_MS_MAX", 3000)
+    world = formed(6, 1, appendonly=False, save="", cluster_stop_wait=0)
+    perform(world, "name master0 =lost; name replica-of-lost =last; send lost CONFIG SET appendonly yes; wait 600")
+    perform(world, "call-operator; kill lost; erase lost")
+    world.names["lost"][0].disk.edited.clear()  # As if the node had deleted its own files.
+
+    with pytest.raises(AssertionError, match="blocks the update"):
+        perform(world, "start lost; update last")

@@ -24,6 +24,15 @@ class Members(Rule):
         self._lists: dict[Node, frozenset[object]] = {}
         self._ids: dict[str, Node] = {}
         """All ids that these machines have had."""
+        self.lost_disks: set[Node] = set()
+        """The nodes that have started with an erased nodes.conf, and have not been part of a world at rest since."""
+
+    def before_start(self, node: Node) -> None:
+        if NODES_CONF in node.disk.edited and node.disk.read(NODES_CONF) is None:
+            self.lost_disks.add(node)
+
+    def at_rest(self) -> None:
+        self.lost_disks.difference_update(self.world.present)
 
     def started(self, node: Node) -> None:
         self._lists.pop(node, None)

@@ -41,16 +41,17 @@ def _restart(world: World, node: Node) -> Generator[Wait, None, bool]:
     for _ in range(WAIT_MS_MAX // _PROBE_MS):
         if node.is_ready and node.is_awake and reason_to_wait(node.server) is None:
             return True
-        if world.operator is not None and _has_lost_all_data(world.shard_of(node)):
+        if world.operator is not None and _has_lost_all_data(world, world.shard_of(node)):
             return False
         yield Wait(_PROBE_MS)
     world.fail(f"{node} blocks the update: {reason_to_wait(node.server) if node.is_ready else 'it does not run'}")
 
 
-def _has_lost_all_data(shard: list[Node]) -> bool:
-    """Return whether an empty node awaits its predecessor's files, and no node of its shard has a key."""
+def _has_lost_all_data(world: World, shard: list[Node]) -> bool:
+    """Return whether a shard has lost a disk, an empty node awaits those files, and no node has a key."""
     return (
-        all(node.is_ready and node.is_awake and not node.is_loading for node in shard)
+        not world.checker.members.lost_disks.isdisjoint(shard)
+        and all(node.is_ready and node.is_awake and not node.is_loading for node in shard)
         and any(LOST_FILES in (reason_to_wait(node.server) or "") for node in shard)
         and all(node.command("DBSIZE") == 0 for node in shard)
     )
