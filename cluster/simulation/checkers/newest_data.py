@@ -1,7 +1,8 @@
 """Checks that a master which restarts with older data, or with none, takes the data of a replica that has more.
 
 Suppose that master A saves version 3 of an item, acknowledges versions 4 to 9, and crashes. Replica B has version 9.
-Unless a fault hinders B during A's start, A must start with version 9 too.
+Unless a fault hinders B during A's start, A must start with version 9 too. If an operator has given A a backup
+without keys, that wins instead, and B must have a safety snapshot before it drops its data.
 
 The rule compares the versions that the checker has recorded. It never asks a node which data is newer, because a bug
 in that answer would then excuse itself.
@@ -9,25 +10,40 @@ in that answer would then excuse itself.
 
 from __future__ import annotations
 
+from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import DIR, Node
+from cluster.store.recovery.safety_snapshots import NAME
+
+
+def _safety_snapshots(node: Node) -> set[str]:
+    return set(filter(NAME.fullmatch, node.disk.find(DIR).names))
 
 
 class NewestData(Rule):
     def _init_state(self) -> None:
         self._sources: dict[Node, list[Node]] = {}
         """The replicas of each starting node that no fault has hindered so far."""
+        self._has_backup: dict[Node, bool] = {}
+        self._losers: dict[Node, Node] = {}
+        """The replicas whose newer data loses against a backup, each with the master that has loaded it."""
+        self._old_snapshots: dict[Node, set[str]] = {}
+        """The safety snapshots that each replica had at its last sync. They lack its present data."""
 
     def before_start(self, node: Node) -> None:
         self._sources[node] = [other for other in self.world.nodes if other.is_ready and other.master is node]
         has_list = any(path.endswith((".replicas", "nodes.conf")) for path in node.disk.files(DIR))
         if not has_list:  # Only a real start is slow enough for replicas to get into the queue of its port.
             self._sources[node] = []
-        if self.world.checker.files.has_backup(node):  # A backup wins, even if it has no keys.
-            self._sources[node] = []
+        self._has_backup[node] = self.world.checker.files.has_backup(node)
 
     def ended(self, node: Node) -> None:
+        self._forget_losers(node)
         self.poll()
+
+    def _forget_losers(self, node: Node) -> None:
+        """Stop expecting safety snapshots that depend on this node's data, because it has ended or synced."""
+        self._losers = {replica: master for replica, master in self._losers.items() if node not in (replica, master)}
 
     def poll(self) -> None:
         for master, replicas in self._sources.items():
@@ -37,7 +53,22 @@ class NewestData(Rule):
         self.poll()
         for replica in self._sources.pop(node, ()):
             if node.is_master and self._promises_to_refill(node) and self._is_ahead(replica, node):
-                self.world.fail(f"{node} starts with older data than its replica {replica}")
+                if not self._has_backup[node]:
+                    self.world.fail(f"{node} starts with older data than its replica {replica}")
+                self._losers[replica] = node
+
+    def on_log(self, node: Node, text: str) -> None:
+        if text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
+            self._forget_losers(node)
+            self._old_snapshots[node] = _safety_snapshots(node)
+        elif text.startswith(DROPS_DATA) and (master := self._losers.pop(node, None)) is node.master:
+            if self._promises_safety_snapshot(node) and _safety_snapshots(node) <= self._old_snapshots[node]:
+                self.world.fail(f"{node} drops newer data than the backup of {master} without a safety snapshot")
+
+    def _promises_safety_snapshot(self, replica: Node) -> bool:
+        """Return whether a replica must save its keys. Without persistence it needs proof, which a backup can lack."""
+        has_working_disk = not replica.has_bad_disk and replica.bad_disk_ms < replica.master.started_ms
+        return replica.settings.save_lost_writes and not replica.saves_nothing and has_working_disk
 
     def _can_deliver(self, replica: Node, master: Node) -> bool:
         """Return whether no fault hinders a replica. A master waits only for a while, and then serves."""
