@@ -56,6 +56,11 @@ _HEALING: Final = (
     hide-callers; form 3 2; clients strings; burst 300; wait 100..400
     name any-node =moved; new-address moved 0|2000; start moved; expect-whole; expect-no-loss
     """,
+    f""" # An empty master without persistence is back before the node timeout. It leaves its slots to its replica.
+    {_NO_FILES}; set cluster-node-timeout 15000; form 6 1; clients log; burst 200; wait 300; writes off; check
+    name master0 =emptied; name replica0 =successor; cut-power emptied; erase emptied; start emptied
+    expect-whole; expect successor master; expect-no-loss
+    """,
 )
 
 _SHRINKING: Final = tuple(

@@ -18,6 +18,7 @@ MUTATIONS = [
         "    for row in shard.survivors[:0]:\n",
         "an empty master takes its slots again, and wipes its replica",
         "members-healing",
+        5,
     ),
     Mutation(
         "empty-member-founds-alone",
