@@ -106,7 +106,9 @@ def _global_state(request: pytest.FixtureRequest) -> None:
 
 @contextlib.contextmanager
 def _checked() -> Iterator[None]:
-    gc.collect()  # Or the finalizers of earlier tests would run at some point of this one.
+    # Collect, or the finalizers of earlier tests would run at some point of this one. After a test has unfrozen all
+    # objects, as a search of the simulator does, the oldest generation would take seconds.
+    gc.collect(1 if any(each is _CHECKED for each in gc.get_objects(2)) else 2)
     gc.freeze()  # The next collection examines only the objects of this test.
     reset_reclaimer()
     met_types.clear()
