@@ -187,6 +187,7 @@ def test_zmpop_of_many_members_returns_pairs_and_keeps_the_rest(client: HarnessC
     ],
 )
 @pytest.mark.usefixtures("without_replay")
+@pytest.mark.release(except_for=["HGETALL hash", "SMEMBERS set", "SORT list", "LRANGE list 0 -1", "XRANGE stream - +"])
 def test_long_reply_needs_at_most_three_times_its_size(bench: ServerHarness, request_: str) -> None:
     client, words = bench.connect(), request_.encode().split()
     fill(client, request_, range(10**11, 10**11 + MANY))

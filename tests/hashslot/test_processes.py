@@ -33,6 +33,7 @@ def _answer(python: str, program: str = _PROGRAM, **environment: str) -> str:
     return done.stdout.strip()
 
 
+@pytest.mark.slow
 def test_the_servers_are_of_the_package_that_the_test_imports(tmp_path: Path) -> None:
     """An application may have a package of the same name."""
     (tmp_path / "cluster").mkdir()

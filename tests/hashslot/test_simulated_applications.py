@@ -212,6 +212,7 @@ def test_a_fixture_that_hides_a_bug_is_replaced(world, rows: list[str]) -> None:
 
 
 @pytest.mark.parametrize(("options", "expected"), [({}, [0, 1, 1]), ({"isolate": True}, [0, 1, 1, 0])])
+@pytest.mark.slow
 def test_only_an_option_lets_the_leak_check_add_a_run(rows: list[str], options: Any, expected: list[int]) -> None:
     seeds = []
 

@@ -77,6 +77,7 @@ def test_a_node_tells_the_requests_of_its_slots_under_the_default_setting(cluste
     assert [slot for slot, cost in costs.items() if cost] == [3168]
 
 
+@pytest.mark.slow
 def test_rebalance_reads_the_costs_of_every_server(cluster: ClusterFixture) -> None:
     ours = cluster.nodes[0]
     for tag in "bf":  # Slots 3300 and 3168.

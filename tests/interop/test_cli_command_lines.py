@@ -113,6 +113,7 @@ def traced_requests(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("job", JOBS, ids=lambda job: job[0].split()[0])
+@pytest.mark.slow
 def test_a_command_line_has_the_same_effect(
     job: tuple[str, str], port: int, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

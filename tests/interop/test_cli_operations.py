@@ -133,6 +133,7 @@ def test_a_new_node_is_met_made_a_replica_and_removed_again(shared: ClusterFixtu
 
 
 @pytest.mark.parametrize("options", [[], ["--slave"]])
+@pytest.mark.slow
 def test_an_empty_node_is_added_and_removed_again(shared: ClusterFixture, kind: Kind, options: list[str]) -> None:
     first = shared.nodes[0]
     with KINDS[kind](cluster=True, cluster_node_timeout=LONG_NODE_TIMEOUT) as node:
@@ -152,6 +153,7 @@ def test_replicate_refuses_a_master_with_slots(shared: ClusterFixture) -> None:
     assert "is not empty! Reshard data away and try again." in done.stderr
 
 
+@pytest.mark.slow
 def test_rebalance_fills_a_new_master_and_empties_it_again(masters: ClusterFixture, kind: Kind) -> None:
     written = fill(masters.prevent_failovers(), 300)
     first = masters.nodes[0]
@@ -188,6 +190,7 @@ def test_the_node_timeout_is_set_everywhere_and_kept(shared: ClusterFixture) -> 
 
 
 @pytest.mark.parametrize("way", ["option", "environment"])
+@pytest.mark.slow
 def test_a_cluster_with_passwords(kind: Kind, way: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The CLI creates, checks and reshards such a cluster. MIGRATE logs in from node to node."""
     login: list[str] = []
@@ -234,6 +237,7 @@ def test_a_missing_and_a_wrong_password(kind: Kind) -> None:
 
 
 @pytest.mark.parametrize("host", ["localhost", "[::1]"] if has_ipv6() else ["localhost"])
+@pytest.mark.slow
 def test_a_cluster_by_name_or_by_ipv6(kind: Kind, host: str) -> None:
     servers: list[Server] = []
     try:
@@ -255,6 +259,7 @@ def test_a_cluster_by_name_or_by_ipv6(kind: Kind, host: str) -> None:
 # Interruptions
 
 
+@pytest.mark.slow
 def test_ctrl_c_stops_a_reshard_between_two_slots(masters: ClusterFixture) -> None:
     written = fill(masters.prevent_failovers(), 200)
     with RunningCli(*reshard_of(masters, 3000), "--key-by-key") as cli:
@@ -319,6 +324,7 @@ def test_a_master_that_dies_while_one_of_its_slots_moves(kind: Kind) -> None:
         assert read_back(cluster, keys) == {key: key for key in keys}
 
 
+@pytest.mark.slow
 def test_a_failover_elsewhere_does_not_stop_a_reshard(kind: Kind) -> None:
     """Until a replica takes over, all nodes answer MIGRATE with CLUSTERDOWN."""
     with ClusterFixture(masters=3, replicas=1, kind=kind) as cluster:

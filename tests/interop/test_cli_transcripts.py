@@ -91,6 +91,7 @@ def plans(hosts: Sequence[int], port: int, replicas: int) -> tuple[str, str]:
         ((1, 1, 2, 2, 2, 2, 3), 1),
     ],
 )
+@pytest.mark.slow
 def test_plans_are_the_same_to_the_letter(hosts: Sequence[int], replicas: int, port: int) -> None:
     """Plans can differ only if replicas are swapped between hosts, because this is done at random."""
     theirs, ours = plans(hosts, port, replicas)
@@ -135,6 +136,7 @@ def test_too_few_nodes_in_the_same_words(port: int) -> None:
 
 
 @pytest.mark.parametrize("trouble", ["keys", "company", "no cluster", "password", "silence", "address"])
+@pytest.mark.slow
 def test_refused_nodes_in_the_same_words(trouble: str, port: int) -> None:
     cluster = given_model((1, 2, 3), port)
     node = cluster.nodes[1]
@@ -175,6 +177,7 @@ def cluster(kind: Kind) -> Iterator[ClusterFixture]:
 
 
 @pytest.mark.parametrize("command", ["check", "info"])
+@pytest.mark.slow
 def test_asking_about_a_cluster(cluster: ClusterFixture, command: str) -> None:
     for words in (*([node.address] for node in cluster.nodes), ["127.0.0.1", str(cluster.nodes[-1].port)]):
         theirs, ours = both(command, *words)
@@ -194,6 +197,7 @@ def test_checking_for_multiple_owners(cluster: ClusterFixture) -> None:
     "words",
     [("PING",), ("CONFIG", "GET", "maxmemory"), ("DBSIZE",), ("CLUSTER", "MYID"), ("GET", "no:such:key"), ("NOPE",)],
 )
+@pytest.mark.slow
 def test_calling_a_command_everywhere(cluster: ClusterFixture, words: Sequence[str]) -> None:
     theirs, ours = both("call", cluster.nodes[2].address, *words)
 

@@ -177,6 +177,7 @@ NOT_SET |= {"activedefrag"}
 
 
 @pytest.mark.parametrize("row", [row for row in TABLE if row.name not in NOT_SET | OWN], ids=lambda row: row.name)
+@pytest.mark.slow
 def test_values_are_accepted_and_refused_alike(reference: RawConnection, row: Directive) -> None:
     """For each value of each directive, CONFIG SET has the same reply, and CONFIG GET the same result afterwards."""
     name = row.name
@@ -322,6 +323,7 @@ BAD_FILES = {
 
 
 @pytest.mark.parametrize("text", BAD_FILES.values(), ids=BAD_FILES.keys())
+@pytest.mark.slow
 def test_refused_files_are_reported_alike(in_directory: Path, text: str) -> None:
     path = in_directory / "redis.conf"
     path.write_bytes(text.encode("utf-8", "surrogateescape"))

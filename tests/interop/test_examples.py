@@ -26,6 +26,7 @@ def six_node(tmp_path: Path) -> Iterator[ExampleTerminal]:
 
 
 @with_redis_cli
+@pytest.mark.slow
 def test_the_first_cluster(tmp_path: Path) -> None:
     with closing(NodeTerminal(tmp_path, 8)) as terminal:
         terminal.type_page("docs/start/first-cluster.md")
@@ -144,6 +145,7 @@ def test_kept_data_moves_to_free_ports(tmp_path: Path, example: str, usual: int,
 
 
 @with_redis_cli
+@pytest.mark.slow
 def test_the_plain_port(tmp_path: Path) -> None:
     with closing(ExampleTerminal(tmp_path, "plain-port")) as terminal:
         terminal.type_page("examples/plain-port/README.md")
@@ -155,6 +157,7 @@ def test_the_plain_port(tmp_path: Path) -> None:
 
 
 @with_redis_cli
+@pytest.mark.slow
 def test_the_sentinels(tmp_path: Path) -> None:
     with closing(ExampleTerminal(tmp_path, "sentinel")) as terminal:
         terminal.type_page("examples/sentinel/README.md")

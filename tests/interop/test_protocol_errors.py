@@ -209,6 +209,7 @@ def test_the_same_answer_and_the_same_end(real_one: Pair, our_one: Pair, data: b
 
 
 @pytest.mark.parametrize("data", ROWS.values(), ids=ROWS)
+@pytest.mark.slow
 def test_the_same_in_two_pieces(real_one: Pair, our_one: Pair, data: bytes) -> None:
     pieces = data[: len(data) // 2], data[len(data) // 2 :]
 

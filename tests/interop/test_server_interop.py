@@ -279,6 +279,7 @@ def test_what_command_info_says(talking: list[RawConnection], name: str) -> None
 
 
 @pytest.mark.parametrize("name", [name for name in NAMES if name not in CONTAINERS])
+@pytest.mark.slow
 def test_what_command_docs_says(talking: list[RawConnection], name: str) -> None:
     ours, real = (raw_reply(connection, "COMMAND", "DOCS", name) for connection in talking)
     assert ours == real

@@ -58,6 +58,7 @@ def test_create_refuses_nodes_that_hold_something(kind: Kind, cli: Creation) -> 
 
 
 @pytest.mark.parametrize("cli", CLIS)
+@pytest.mark.slow
 def test_check_says_ok_from_any_node(cluster: ClusterFixture, cli: Creation) -> None:
     for node in cluster.nodes:
         if cli == "redis-cli":

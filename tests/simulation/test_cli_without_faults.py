@@ -52,6 +52,7 @@ def assert_keys_on(world: World, holders: list[Node], keys: State) -> None:
     run(world, "check", contact(holders[0]))
 
 
+@pytest.mark.release
 def test_create_gives_every_master_its_replicas() -> None:
     world = World(1, appendonly=False)
     nodes = new_nodes(world, 9)
@@ -77,6 +78,7 @@ def test_meet_joins_all_nodes_and_replicate_gives_them_all_databases() -> None:
     assert_keys_on(world, world.nodes, keys)
 
 
+@pytest.mark.release
 def test_hand_over_replaces_all_nodes_of_a_shard() -> None:
     world, keys = filled_cluster(1, 2)
     old, new = list(world.nodes), new_nodes(world, 3)

@@ -53,6 +53,7 @@ def durable_shard() -> World:
 
 @pytest.mark.parametrize("index", [0, -1], ids=["master", "replica"])
 @pytest.mark.parametrize("setup", ["durable", "ordinary", "announcing"])
+@pytest.mark.release(except_for=["durable-master", "ordinary-master", "announcing-replica"])
 def test_a_copy_gets_no_address_role_or_stream(setup: str, index: int) -> None:
     world = durable_shard() if setup == "durable" else given_cluster()
     original = world.nodes[index]
@@ -159,6 +160,7 @@ def test_an_original_that_returns_after_its_duplicate_keeps_its_data_and_can_tak
     assert original.command("GET", "b") == b"newer"
 
 
+@pytest.mark.release
 def test_a_duplicate_with_cluster_members_names_the_cause_and_does_not_announce_its_address() -> None:
     world = World(1)
     perform(world, "form 3 2")
@@ -175,6 +177,7 @@ def test_a_duplicate_with_cluster_members_names_the_cause_and_does_not_announce_
 
 
 @pytest.mark.parametrize("index", [0, -1], ids=["master", "replica"])
+@pytest.mark.release
 def test_a_node_rejoins_at_a_new_address_when_the_old_one_has_vanished(index: int) -> None:
     world = given_cluster(cluster_node_timeout=15000)
     node = world.nodes[index]

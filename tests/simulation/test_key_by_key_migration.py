@@ -104,6 +104,15 @@ def test_key_that_gets_an_expiry_after_a_migrate_timeout_does_not_return_from_th
 
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("is_deleted_first", [True, False])
+@pytest.mark.release(
+    except_for=[
+        "True-restart from a snapshot",
+        "False-restart from the AOF",
+        "True-restart from a rewritten AOF",
+        "False-failover",
+        "True-failover and restart",
+    ]
+)
 def test_key_deleted_after_a_migrate_timeout_stays_deleted_if_the_source_changes(
     change: str, is_deleted_first: bool
 ) -> None:

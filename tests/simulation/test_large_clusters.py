@@ -145,7 +145,7 @@ def test_ten_unresponsive_machines_are_replaced_with_one_election_each(delay_ms_
     assert {node.state.current_epoch for node in world.nodes[10:]} == {22 + 10}
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 @pytest.mark.parametrize(("lost", "overlap"), [(5, True), (8, False)])
 def test_elections_overlap_only_if_many_votes_are_dispensable(lost: int, overlap: bool) -> None:
     world = LargeWorld(1, NODES // 2, TIMEOUT_MS, 100)

@@ -58,7 +58,7 @@ def await_reason(node: Node, words: str) -> None:
     assert without_colons(words) in field(node, "waits")
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_members_behind_proxies_name_each_other_by_their_own_addresses() -> None:
     world = machines(3, 2)
     perform(world, f"hide-callers; start nodes; {WHOLE}; wait 1000")
@@ -120,7 +120,7 @@ def test_a_node_names_the_cause_for_which_no_cluster_forms(step: str, words: str
     assert [field(node, "state") for node in world.nodes] == ["empty"] * 3
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_the_order_of_a_list_is_free_and_config_set_can_repair_it() -> None:
     world = machines(3, 0)
     perform(world, "set node1 cluster-members node1:6379 node2:6379; start nodes")
@@ -160,7 +160,7 @@ def test_a_master_with_an_unmounted_volume_serves_nothing_until_it_starts_with_i
     assert data_of(node) == data != {}
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_fix_gives_up_the_keys_of_a_lost_disk_and_lets_its_replacement_join() -> None:
     world = formed(3, 0)
     first, node, _ = world.nodes
@@ -223,6 +223,7 @@ def test_a_master_without_replica_and_persistence_takes_its_slots_again_and_its_
 
 @pytest.mark.parametrize("was_master", [True, False])
 @pytest.mark.ci
+@pytest.mark.release(except_for=["True"])
 def test_a_replaced_node_at_the_address_of_its_successor_keeps_its_keys_and_leaves_the_master_alone(
     was_master: bool,
 ) -> None:
@@ -373,7 +374,7 @@ def test_in_a_list_of_addresses_an_empty_node_finds_its_former_self_after_a_swap
     perform(world, WHOLE)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_an_empty_node_at_the_outdated_address_of_an_unresponsive_member_does_not_replace_it() -> None:
     world = formed(6, 1)
     moved, emptied = [node for node in world.nodes if node.state.myself.is_replica][:2]
@@ -597,6 +598,7 @@ def test_the_peers_of_a_stopping_node_keep_its_hostname_and_zone() -> None:
     assert (seen.is_stopping, seen.hostname, seen.profile.availability_zone) == (True, "db.example", "north")
 
 
+@pytest.mark.slow
 def test_update_ends_and_the_operator_repairs_a_shard_that_has_lost_all_its_data() -> None:
     world = formed(6, 1, appendonly=False, save="", cluster_stop_wait=0)
     perform(world, "name master0 =lost; name replica-of-lost =last; send lost CONFIG SET appendonly yes; wait 600")
@@ -607,6 +609,7 @@ def test_update_ends_and_the_operator_repairs_a_shard_that_has_lost_all_its_data
     perform(world, "heal")
 
 
+@pytest.mark.slow
 def test_update_fails_at_an_empty_shard_whose_disk_no_fault_has_erased(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(updates, "WAIT_MS_MAX", 3000)
     world = formed(6, 1, appendonly=False, save="", cluster_stop_wait=0)

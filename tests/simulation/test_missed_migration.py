@@ -177,6 +177,7 @@ def test_fix_brings_back_saved_keys_if_both_masters_crash_after_a_key_by_key_mig
 @pytest.mark.ci
 @both_moves
 @pytest.mark.parametrize("is_cluster", [False, True])
+@pytest.mark.release(except_for=["False-key-by-key", "True-whole"])
 def test_fix_distributes_the_dump_of_a_standalone_server_or_of_another_cluster(how: str, is_cluster: bool) -> None:
     story = Story("snapshot", how)
     story.stop(story.replica)

@@ -18,14 +18,28 @@ def is_variant(scripts: tuple[str, ...], seed: int) -> bool:
     return comment.startswith("#") and comment in earlier
 
 
-SAMPLED = ("members-in-time", "partial-partition", "crashes-of-most", "crashes-with-rivals")
-"""Scenarios with long scripts, whose subject is availability. CI always runs the others."""
+AVAILABILITY = (
+    *("crashes-of-most", "crashes-with-rivals", "crashes-without-replicas", "false-alarms", "flapping-link"),
+    *("lost-cache", "partial-partition", "sentinel-lost-cache", "stale-fail-flags", "members-bootstrap"),
+    *("members-in-time", "members-lost-shard", "members-updates-0", "members-updates-3", "members-updates-8"),
+)
+"""Prefixes of the cases whose subject is availability. CI samples them."""
+TESTED_ELSEWHERE = ("durable-", "moves-rules", "half-the-masters", "late-candidate", "shared-users-durable")
+"""Prefixes of the cases whose rules have other tests that CI always runs. CI samples them too."""
+EXCEPTIONS = (
+    *("durable-full-syncs-1", "durable-histories-0", "durable-impostor-0", "durable-moved-master-0"),
+    *("durable-storage-1", "durable-switch-missed-3", "durable-takeovers-2", "durable-takeovers-4"),
+    *("moves-rules-0", "moves-rules-13", "moves-rules-17", "moves-rules-25", "moves-rules-29", "moves-rules-30"),
+)
+"""The cases with these prefixes that CI always runs, because another test may not cover their rule."""
 
 
 def marker_of(name: str, seed: int) -> pytest.MarkDecorator:
     if is_variant(SCENARIOS[name].scripts, seed):
         return pytest.mark.release
-    return pytest.mark.slow if name in SAMPLED else pytest.mark.ci
+    case = f"{name}-{seed}"
+    is_sampled = case.startswith(AVAILABILITY + TESTED_ELSEWHERE) and case not in EXCEPTIONS
+    return pytest.mark.slow if is_sampled else pytest.mark.ci
 
 
 FIXED = [

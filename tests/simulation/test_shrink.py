@@ -103,6 +103,7 @@ def test_stale_dns_records_of_swapped_members_make_shrink_wait_until_they_expire
 
 @pytest.mark.ci
 @pytest.mark.parametrize("has_waited", [False, True])
+@pytest.mark.release(except_for=["True"])
 def test_shrink_takes_only_the_id_of_a_replacement_node_that_stale_dns_records_may_have_named(
     monkeypatch: pytest.MonkeyPatch, has_waited: bool
 ) -> None:

@@ -129,7 +129,6 @@ def names_with(result: str, output: str) -> set[str]:
     return {line.split()[1].partition("::test_")[2] for line in output.splitlines() if line.startswith(result)}
 
 
-@pytest.mark.ci
 def test_the_first_tier_has_few_examples_and_a_budget(tmp_path: Path) -> None:
     output = run_suite(tmp_path, TIERS, "--durations=1")
 
@@ -141,7 +140,6 @@ def test_the_first_tier_has_few_examples_and_a_budget(tmp_path: Path) -> None:
     assert not (tmp_path / "imported").exists()
 
 
-@pytest.mark.ci
 def test_the_later_tiers_run_the_rest_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
     broken = {
         "tests/test_skipped.py": "import pytest; pytest.importorskip('no_such_module')",

@@ -92,6 +92,7 @@ def ends(command: str) -> State:
     return lambda world: setattr(world, "result", command)
 
 
+@pytest.mark.ci
 @table(
     succeeds("replicas first, and masters return", RUN, says=["plan", f"{STATE}:#C", "[OK]"], sends=ALL),
     succeeds("the plan is confirmed", RUN.removesuffix(" --yes"), types=["yes"], sends=ALL),

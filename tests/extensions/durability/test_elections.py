@@ -98,7 +98,7 @@ def test_other_masters_do_not_vote_for_a_replica_of_a_durable_shard() -> None:
 # -- a master without a majority ----------------------------------------------------------------------------
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_master_whose_replicas_reach_only_its_bus_is_replaced_after_a_node_timeout() -> None:
     shard = ShardHarness()
     master, *replicas = shard.nodes
@@ -136,7 +136,7 @@ def test_a_forgotten_replica_does_not_keep_its_master_from_resigning() -> None:
     assert forgotten.replication.state.link_up
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_master_does_not_resign_during_a_long_synchronisation() -> None:
     shard = with_one_write(2)
     master, replica = shard.nodes
@@ -211,7 +211,7 @@ def test_a_master_that_was_reset_begins_no_shard_with_its_former_members(ranges:
     assert shard.elected(others).state.myself.slot_count
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_master_whose_online_replica_is_unresponsive_sends_a_snapshot_without_delay() -> None:
     shard = ShardHarness(cluster_node_timeout=10 * TIMEOUT_MS, repl_diskless_sync_delay=5)
     master, replica, silent = shard.nodes
@@ -298,7 +298,7 @@ def test_replicas_that_have_stopped_alone_do_not_wait_for_their_master() -> None
     _writes_within_a_second(harness)
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_master_that_does_not_return_from_a_shutdown_is_replaced() -> None:
     harness = ShardHarness(appendonly=True, appendfsync="always")
     _shut_down_together(harness)

@@ -49,7 +49,7 @@ def test_a_new_replica_waits_for_an_unresponsive_member_and_then_takes_its_place
     shard.until(lambda: members(master) == ids(*shard.nodes))
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_a_new_replica_joins_at_once_if_the_majority_does_not_grow() -> None:
     shard, spare = with_spare(4)
     master, dead, *_ = shard.nodes
@@ -58,7 +58,7 @@ def test_a_new_replica_joins_at_once_if_the_majority_does_not_grow() -> None:
     shard.until(lambda: members(master) == ids(*shard.nodes))
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_an_unresponsive_member_stays_without_a_new_replica_and_the_log_names_the_remedy_once() -> None:
     shard = ShardHarness(3)
     master, _, dead = shard.nodes
@@ -187,6 +187,7 @@ def test_a_member_that_does_not_follow_its_master_advises_a_reset_while_that_mas
 
 @pytest.mark.ci
 @pytest.mark.parametrize("knows_others", [True, False])
+@pytest.mark.release(except_for=["True"])
 def test_the_members_elect_a_master_if_it_crashes_right_after_adding_one(
     knows_others: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -121,6 +121,7 @@ def test_a_master_with_a_failing_disk_refuses_to_enable_durable_writes() -> None
 @pytest.mark.ci
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("unsaved", ["shard", "members"])
+@pytest.mark.release(except_for=["shard-False", "members-True"])
 def test_a_master_announces_only_those_steps_of_a_new_shard_that_it_has_saved(unsaved: str, restarts: bool) -> None:
     """Otherwise the replicas elect a successor, and the restarted master leads beside it."""
     shard = ordinary_shard()

@@ -470,6 +470,7 @@ def test_concurrent_acl_setuser_on_all_masters_keeps_every_rule(delay_ms: int) -
 
 @pytest.mark.ci
 @pytest.mark.parametrize("waited_ms", [0, 3000])
+@pytest.mark.release(except_for=["0"])
 def test_a_partitioned_master_gets_no_ok_and_replaces_no_acknowledged_change(waited_ms: int) -> None:
     world = start(cluster_share_users="yes")
     master, _, partitioned = world.nodes

@@ -173,6 +173,7 @@ def test_a_step_out_of_order_ends_the_move(target: Node, steps: str) -> None:
 
 @pytest.mark.ci
 @pytest.mark.parametrize("build", [with_kernel, contextlib.nullcontext])
+@pytest.mark.release(except_for=["with_kernel"])
 def test_snapshot_in_chunks_arrives_with_all_values_and_expiry_times(build: Any) -> None:
     settings = {"enable_debug_command": "yes"}
     with (

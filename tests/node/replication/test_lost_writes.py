@@ -15,7 +15,7 @@ from tests.store.replication.test_lost_writes import own_stream
 from tests.support.costs import allocated_bytes
 
 
-@pytest.mark.ci
+@pytest.mark.slow
 def test_lost_writes_file_names_every_key_without_holding_the_writes_in_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
