@@ -110,7 +110,7 @@ def test_a_former_master_disconnects_before_its_final_save_and_reconnects_if_tha
         "stop node0; wait 1500; start node0",
         "kill node0; wait 1500; start node0",
         f"send node0 SET {KEY} unsaved; wait 100; kill node0; start node0",
-        "fill-disk node0; send node0 BGSAVE; wait 4000; repair-disk node0; send node0 SAVE",
+        "fill-disk node0; send node0 BGSAVE; wait 7000; repair-disk node0; send node0 SAVE",
         "tool shutdown at:node0; until nodes exit; start node1 node2 node3; wait 9000; start node0",
     ],
     ids=["shutdown", "crash", "old snapshot", "full disk", "cluster-wide shutdown"],

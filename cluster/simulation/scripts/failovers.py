@@ -30,7 +30,7 @@ _RESTART_WITHOUT_NETWORK: Final = f"""
     # After its start, a master serves only when a majority has answered.
     set cluster-node-timeout 4000; {ONE_REPLICA}
     kill node0; expect node3 serving 1500
-    partition node0; start node0; burst 2700 300; wait 2700; expect node0 not-serving
+    partition node0; start node0; until node0 ready 5000; burst 2700 300; wait 2700; expect node0 not-serving
 """
 _FROZEN_AND_REPLACED: Final = """
     # A master that has stood still for a node timeout asks a majority before it serves.

@@ -76,7 +76,7 @@ _SCRIPTS: Final = (
     {_SYNCED}; {_ORDINARY}; name shard0 =old; copy-folder old; {_MOVE}; expect-moved; wait 50
     kill old; put-back old data; start old""",
     f"""# So does a source that returns from its own older snapshot.
-    {_SAVED}; {_MOVE}; expect-moved; {_CRASH.format("node0")}""",
+    {_SAVED}; {_MOVE}; expect-moved; {_CRASH.format("node0 node3")}""",
     f"""# A source whose snapshot is older than its grant asks the target.
     {_SAVED}; {_MOVE}; until-move import:confirming; {_CRASH.format("node0 node3")}; expect-moved
     expect-log node0 "Asking the target whether it has the keys" 0""",

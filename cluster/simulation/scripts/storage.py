@@ -224,8 +224,8 @@ SCENARIOS: Final = {
     "storage-old-master": _fixed(
         "a master restarts from its snapshot, and writes more than its replica has",
         f"""
-        # A master that starts from a snapshot takes a new replication id.
-        set appendonly no; servers 2; clients log; wait 200; send node0 SAVE; wait 100
+        # A master that starts from a snapshot takes a new replication id. It must not refill from its replica here.
+        set failover-behavior redis; set appendonly no; servers 2; clients log; wait 200; send node0 SAVE; wait 100
         freeze node1 900; {_restart("node0")}; wait 1000
         """,
     ),

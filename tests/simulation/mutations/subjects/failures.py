@@ -98,8 +98,10 @@ MUTATIONS = [
         "node.refused_since_ms > 0 and node.has_hung_up and node.has_dropped_link",
         "node.refused_since_ms > 0",
         "a master behind a firewall that rejects connections is replaced at once",
-        "firewalls",
-        1,
+        test=(
+            "tests/gossip/failure_detection/extensions/test_crashes.py::"
+            "test_refused_connections_cause_no_early_pfail_unless_the_master_has_closed_both_links"
+        ),
     ),
     Mutation(
         "crash-needs-no-replica",
@@ -164,6 +166,6 @@ MUTATIONS = [
         "    is_back = node.data_received_ms > node.fail_since_ms",
         "masters vote against one that has returned, because a replica that was stopped repeats an old FAIL message",
         "crashes-without-successor",
-        2,
+        4,
     ),
 ]
