@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.simulation.checkers.roles import RESTORE
 from cluster.simulation.machines.node import DIR, PORT, Configuration, Node
 from cluster.simulation.script import perform
 from cluster.simulation.world import World
@@ -25,9 +26,9 @@ both_files = pytest.mark.parametrize("files", FILES)
 class Story:
     """Three shards. The first has a key in a slot that moves to the second shard, and a key in a slot that stays."""
 
-    def __init__(self, files: str, how: str, shards: str = "2 1 1") -> None:
+    def __init__(self, files: str, how: str, shards: str = "2 1 1", behavior: str = "default") -> None:
         self.how = how
-        self.world = world = World(1, failover_behavior="default", **FILES[files])
+        self.world = world = World(1, failover_behavior=behavior, **FILES[files])
         perform(world, f"cluster {shards}")
         self.master, self.target, _, self.replica = world.nodes[:4]
         self.master.command("SET", MOVED_KEY, "old")
@@ -83,7 +84,14 @@ class Story:
     except_for=["replica-snapshot-key-by-key", "replica-aof-whole", "target-snapshot-whole", "target-aof-key-by-key"]
 )
 def test_a_master_with_a_directory_from_before_the_move_keeps_its_other_keys(files: str, how: str, first: str) -> None:
-    story = Story(files, how)
+    check_start_from_old_directory(Story(files, how), first)
+
+
+def test_a_master_with_a_directory_from_before_the_move_keeps_the_keys_that_its_successor_serves() -> None:
+    check_start_from_old_directory(Story("snapshot", "whole", behavior="hashslot"), "replica")
+
+
+def check_start_from_old_directory(story: Story, first: str) -> None:
     master, replica = story.master, story.replica
     # With their own nodes.conf.files, the old files would not count as restored, and newer data would win.
     backup = {path: content for path, content in master.disk.files(DIR).items() if not path.endswith(".files")}
@@ -92,6 +100,8 @@ def test_a_master_with_a_directory_from_before_the_move_keeps_its_other_keys(fil
     story.stop(master)
     records = {path: content for path, content in master.disk.files(DIR).items() if path.endswith(".files")}
     master.disk.replace_files(DIR, backup | records)
+    if replica.is_master:  # After a handover, only a declared restore wins.
+        master.disk.write(master.record_path, RESTORE)
 
     story.start(master, hears_first=getattr(story, first))
 

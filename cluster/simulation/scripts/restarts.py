@@ -81,9 +81,9 @@ _EMPTY_NO_VOTES: Final = f"""
     expect-no-loss
 """
 _STOPPED_CACHE: Final = f"""
-    # The snapshot of the CLI's `shutdown` serves for one start.
-    {_CACHE}; {_PAIR}; tool shutdown at:node0; until nodes exit; start nodes; expect-no-loss
-    burst 300; wait 500; kill node0 node3; start node0; until node0 ready; expect node0 empty
+    # The snapshot of the CLI's `shutdown` serves for one start. A slow BGSAVE gives the final one another timestamp.
+    {_CACHE}; {_PAIR}; child-time 1000; tool shutdown at:node0; until nodes exit; child-time 20; start nodes
+    expect-no-loss; burst 300; wait 500; kill node0 node3; start node0; until node0 ready 12000; expect node0 empty
 """
 
 

@@ -149,6 +149,10 @@ _FILES: Final = (
     fill-disk node0; wait 100; repair-disk node0; fail-call node0 write error; send node0 BGREWRITEAOF
     wait 1200; kill node0
     """,
+    """
+    # SHUTDOWN SAVE writes a snapshot without save points too.
+    set appendonly no; set save ''; servers 1; clients log; wait 200; stop node0 SAVE; start node0; expect-no-loss
+    """,
 )
 
 _STREAMS: Final = (
