@@ -119,8 +119,10 @@ MUTATIONS = [
         "saver.save(has_position=False)",
         "saver.save()",
         "the empty snapshot of an uncommitted FLUSHALL continues the stream",
-        "storage-timings",
-        5,
+        test=(
+            "tests/simulation/test_storage.py::"
+            "test_a_replica_that_has_missed_a_flushall_does_not_continue_with_the_empty_snapshot"
+        ),
     ),
     Mutation(
         "always-does-not-sync",
