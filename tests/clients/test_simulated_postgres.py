@@ -167,7 +167,7 @@ def test_a_server_that_is_not_named_is_refused(server: str, main: Any) -> None:
 
 def test_the_django_shop_runs_on_postgresql(server: str, tmp_path: Path) -> None:
     shop = shutil.copytree(REPOSITORY / "examples" / "simulated" / "django_shop", tmp_path / "shop")
-    settings, test, port = shop / "shop" / "base/settings.py", shop / "tests" / "test_shop.py", urlsplit(server).port
+    settings, test, port = shop / "shop" / "settings.py", shop / "tests" / "test_shop.py", urlsplit(server).port
     database = {"ENGINE": "django.db.backends.postgresql", "NAME": "shop", "USER": "shop", "HOST": "localhost"}
     settings.write_text(f"{settings.read_text()}DATABASES['default'] = {database | {'PORT': port}}\n")
     test.write_text(test.read_text().replace("isolate=True", f"isolate=True, services=[{port}]"))
