@@ -4,7 +4,7 @@ One key has the value ``old`` in an older backup, ``saved`` in the last snapshot
 ``new`` in their memory and append-only files. In the backup of another server, it is ``foreign``. The outcome is the
 value that the shard serves in the end, ``empty``, or ``DOWN``. It has the suffix ``+kept`` if the data that has lost is
 in a file that no node overwrites, and ``+alarm`` if the files of ``a`` have lost and its log speaks of a backup
-or tells how to apply them, in a cluster ``doctor`` too.
+or warns of a refill, in a cluster ``doctor`` too.
 
 :meth:`Case.accepts` states the rules of docs/how-it-works/master-restart.md. It uses nothing of their implementation.
 """
@@ -29,8 +29,9 @@ Files = dict[str, bytes]
 KEY: Final = tag_of(0)
 PREFIX: Final = "value:"
 """It makes a value easy to find in a file."""
-UNDO: Final = "To go back to"
-"""The words with which the log of a refill names the command that applies the old files."""
+UNDO: Final = "To go back to what it had"
+"""The words with which the warning of a refill names the command that applies the old files. The notice of a quiet
+safety snapshot begins alike, but is no alarm."""
 PAUSE_MS: Final = 1500
 """The time that the operator takes. Only ``failover-behavior hashslot`` replaces a master sooner."""
 RECORD_MS: Final = 200
