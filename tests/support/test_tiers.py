@@ -129,6 +129,7 @@ def names_with(result: str, output: str) -> set[str]:
     return {line.split()[1].partition("::test_")[2] for line in output.splitlines() if line.startswith(result)}
 
 
+@pytest.mark.slow
 def test_the_first_tier_has_few_examples_and_a_budget(tmp_path: Path) -> None:
     output = run_suite(tmp_path, TIERS, "--durations=1")
 
@@ -140,6 +141,7 @@ def test_the_first_tier_has_few_examples_and_a_budget(tmp_path: Path) -> None:
     assert not (tmp_path / "imported").exists()
 
 
+@pytest.mark.slow
 def test_the_later_tiers_run_the_rest_and_no_skip_passes_in_ci(tmp_path: Path) -> None:
     broken = {
         "tests/test_skipped.py": "import pytest; pytest.importorskip('no_such_module')",
