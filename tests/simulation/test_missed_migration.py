@@ -87,6 +87,7 @@ def test_a_master_with_a_directory_from_before_the_move_keeps_its_other_keys(fil
     check_start_from_old_directory(Story(files, how), first)
 
 
+@pytest.mark.ci
 def test_a_master_with_a_directory_from_before_the_move_keeps_the_keys_that_its_successor_serves() -> None:
     check_start_from_old_directory(Story("snapshot", "whole", behavior="hashslot"), "replica")
 

@@ -28,8 +28,9 @@ TESTED_ELSEWHERE = ("durable-", "moves-rules", "half-the-masters", "late-candida
 """Prefixes of the cases whose rules have other tests that CI always runs. CI samples them too."""
 EXCEPTIONS = (
     *("durable-full-syncs-1", "durable-histories-0", "durable-impostor-0", "durable-moved-master-0"),
-    *("durable-storage-1", "durable-switch-missed-3", "durable-takeovers-2", "durable-takeovers-4"),
-    *("moves-rules-0", "moves-rules-13", "moves-rules-17", "moves-rules-25", "moves-rules-29", "moves-rules-30"),
+    *("durable-rivals-4", "durable-storage-1", "durable-switch-missed-3", "durable-takeovers-2", "durable-takeovers-4"),
+    *("moves-rules-0", "moves-rules-13", "moves-rules-17", "moves-rules-20", "moves-rules-25", "moves-rules-29"),
+    "moves-rules-30",
 )
 """The cases with these prefixes that CI always runs, because another test may not cover their rule."""
 
