@@ -50,7 +50,7 @@ _RARE_MOMENTS: Final = (
     expect node0 serving; send node1 REPLICAOF ip:node0 6379
     """,
     f"""
-    # The empty snapshot of FLUSHALL names no place in the stream, which may never get the command.
+    # A durable master that crashes during FLUSHALL returns with the same data as the other members.
     {_MEMBERS}; slow-disk master 10
     meanwhile until master empty, wait 15, kill master; flush master; wait 1000
     """,
