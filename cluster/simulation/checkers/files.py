@@ -263,6 +263,12 @@ class FileChecker(Rule):
             return False
         return copy.files == _data_files(node) and copy.record != node.disk.read(_RECORD)
 
+    def has_rollback(self, node: Node) -> bool:
+        """Before a start: return whether SHUTDOWN NOSAVE has left a snapshot, and nobody has touched it."""
+        if not self.rolled_back.get(node) or any(map(_is_data, node.disk.edited)):
+            return False
+        return node.disk.read(f"{DIR}/{node.settings.dbfilename}") is not None
+
     def copied(self, node: Node) -> None:
         """Called when an operator copies the directory of a server."""
         if self.shows_data(node):

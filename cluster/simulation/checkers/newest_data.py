@@ -2,7 +2,8 @@
 
 Suppose that master A saves version 3 of an item, acknowledges versions 4 to 9, and crashes. Replica B has version 9.
 Unless a fault hinders B during A's start, A must start with version 9 too. If an operator has given A a backup
-without keys, that wins instead, and B must have a safety snapshot before it drops its data.
+without keys, or has gone back to such a snapshot with SHUTDOWN NOSAVE, that wins instead, and B must have a safety
+snapshot before it drops its data.
 
 The rule compares the versions that the checker has recorded. It never asks a node which data is newer, because a bug
 in that answer would then excuse itself.
@@ -25,6 +26,7 @@ class NewestData(Rule):
         self._sources: dict[Node, list[Node]] = {}
         """The replicas of each starting node that no fault has hindered so far."""
         self._has_backup: dict[Node, bool] = {}
+        self._has_rollback: dict[Node, bool] = {}
         self._losers: dict[Node, Node] = {}
         """The replicas whose newer data loses against a backup, each with the master that has loaded it."""
         self._old_snapshots: dict[Node, set[str]] = {}
@@ -36,6 +38,7 @@ class NewestData(Rule):
         if not has_list:  # Only a real start is slow enough for replicas to get into the queue of its port.
             self._sources[node] = []
         self._has_backup[node] = self.world.checker.files.has_backup(node)
+        self._has_rollback[node] = self.world.checker.files.has_rollback(node)
 
     def ended(self, node: Node) -> None:
         self._forget_losers(node)
@@ -53,7 +56,8 @@ class NewestData(Rule):
         self.poll()
         for replica in self._sources.pop(node, ()):
             if node.is_master and self._promises_to_refill(node) and self._is_ahead(replica, node):
-                if not self._has_backup[node]:
+                is_rolled_back = self._has_rollback[node] and not node.settings.appendonly
+                if not (self._has_backup[node] or is_rolled_back):
                     self.world.fail(f"{node} starts with older data than its replica {replica}")
                 self._losers[replica] = node
 
