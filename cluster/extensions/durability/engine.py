@@ -248,6 +248,8 @@ class Durability:
         ``is_stored``: nodes.conf and the append-only file are up to date, and on disk.
         """
         is_stored = is_stored and not self.shard.shutdown_record
+        if is_stored and self.shard.has_data:
+            self.shard.stored_position = self.shard.position
         if self.shard.leads:
             if is_stored:
                 self.commits.note_stored()

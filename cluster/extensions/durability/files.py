@@ -92,13 +92,15 @@ class SavedPositions:
     def process_ends(self, *, with_cluster: bool) -> None:
         """Note the position of the files with which this process ends, so that the next start recognises a backup.
 
-        ``with_cluster``: all other nodes stop too.
+        After a disk error or during a full sync, the files can be behind the data set, but have all that this node has
+        acknowledged. ``with_cluster``: all other nodes stop too.
         """
-        if self._shard.has_data:
-            self._shard.shutdown_record = (
-                f"{_WITH_CLUSTER if with_cluster else ''}={self._format(LogIntegrity.WRITTEN)}"
-            )
-            self._shard.save()
+        shard = self._shard
+        if shard.position != NO_POSITION:
+            term, index = shard.stored_position
+            saved_position = f"{shard.shard_config.shard_id}:{term}:{index}:{int(LogIntegrity.WRITTEN)}"
+            shard.shutdown_record = f"{_WITH_CLUSTER if with_cluster else ''}={saved_position}"
+            shard.save()
 
     @property
     def keeps_old_file(self) -> bool:
@@ -137,7 +139,7 @@ class SavedPositions:
                 f"{shard.shard_config.shard_id}:{position[0]}:{position[1]}:{int(min(integrity, storage))}"
             )
             return
-        shard.integrity = min(integrity, storage)
+        shard.integrity, shard.stored_position = min(integrity, storage), position
         self._take_position(position)
         if resume_points is not None and is_exact:
             self._replication.role.resume(*resume_points, now_ms, as_replica=shard.ctx.state.myself.is_replica)

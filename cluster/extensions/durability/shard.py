@@ -74,6 +74,8 @@ class Shard:
         self.returned_ms = 0
         """The time of a start after a cluster-wide shutdown, until the shard has a master again; otherwise 0."""
         self.position: Position = NO_POSITION
+        self.stored_position: Position = NO_POSITION
+        """The last position that the files are known to have. This node has acknowledged no later one."""
         self.integrity = LogIntegrity.LOST
         self.data_set = _NO_DATA_SET
         """The number of the data set that ``position`` describes (ReplicationState.data_set_number)."""
@@ -221,6 +223,7 @@ class Shard:
 
     def _forget_data(self) -> None:
         self.position, self.integrity, self.data_set = NO_POSITION, LogIntegrity.LOST, _NO_DATA_SET
+        self.stored_position = NO_POSITION
         self.leads = self.is_confirmed_by_master = self.is_new = self.awaits_save = False
         self.fence_reason = None
 
