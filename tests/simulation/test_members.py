@@ -86,6 +86,26 @@ def lose_disks(*nodes: Node) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("command", ["check", "doctor"])
+def test_cluster_forget_is_not_advised_for_a_node_that_is_joining_through_a_proxy(command: str) -> None:
+    world = machines(3, 2, cluster_node_timeout=15_000)
+    perform(world, f"hide-callers; start nodes; {WHOLE}")
+    new = next(node for node in world.nodes if not node.is_master)
+    lose_disks(new)
+
+    def knowing_role_but_no_address() -> list[Node]:
+        entries = {node: node.state.find(new.node_id) for node in world.nodes if new.has_started and node is not new}
+        return [node for node, entry in entries.items() if entry and entry.is_replica and not entry.has_address]
+
+    world.run_until(lambda: bool(knowing_role_but_no_address()), LIMIT_MS)
+    perform(world, f"freeze {new}")  # Otherwise the verification of its address ends before the command.
+    world.cli.call(command, contact(knowing_role_but_no_address()[0]))
+
+    assert knowing_role_but_no_address()
+    assert not world.cli.has_printed(f"CLUSTER FORGET {new.node_id}")
+
+
+@pytest.mark.slow
 def test_six_members_form_the_cluster_of_create_in_spite_of_the_full_sync_delay() -> None:
     world = machines(6, 1, repl_diskless_sync_delay=5)
     for node, zone in zip(world.nodes, "aabbcc", strict=True):

@@ -5,18 +5,22 @@ Gossip does not repair these states, because that would undo CLUSTER RESET or CL
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from cluster.admin.nodes.node_table import NodeRow, count_rows
 from cluster.admin.nodes.view import ClusterNode
 
 
-def find(tables: Mapping[ClusterNode, Sequence[NodeRow]]) -> Iterator[tuple[str, str]]:
+def find(
+    tables: Mapping[ClusterNode, Sequence[NodeRow]], uses_cluster_members: Callable[[], bool]
+) -> Iterator[tuple[str, str]]:
     """Yield each problem with its advice, given the CLUSTER NODES of every node that answers."""
     rows = count_rows(tables.values())
-    # A node of cluster-members that is joining has neither an address nor a role yet. FORGET would ban it for a minute.
-    lost = {row.node_id for row in rows if "noaddr" in row.flags and {"master", "slave"} & set(row.flags)}
-    for node_id in sorted(lost):
+    lost = [row for row in rows if "noaddr" in row.flags]
+    if lost and uses_cluster_members():
+        # A node that joins or moves has no address until its peers have verified one. FORGET would ban it for a minute.
+        lost = [row for row in lost if {"fail", "fail?"} & set(row.flags)]
+    for node_id in sorted({row.node_id for row in lost}):
         if all(node.node_id != node_id for node in tables):
             yield (
                 f"{node_id} is still listed, but its address answered with another id, as after CLUSTER RESET HARD",

@@ -517,11 +517,15 @@ def test_the_old_id_of_a_hard_reset_node_is_named() -> None:
     assert "CLUSTER FORGET old" in examine([attrs.evolve(first, rows=(*first.rows, old)), *others])[0].advice
 
 
-def test_doctor_does_not_advise_forget_for_a_member_that_is_joining() -> None:
+@pytest.mark.parametrize(
+    "flags", ["noaddr", "slave,noaddr", "master,noaddr", "slave,fail?,noaddr", "slave,fail,noaddr"]
+)
+def test_doctor_advises_forget_for_a_noaddr_member_only_if_it_is_suspected(flags: str) -> None:
     first, *others = facts_of(healthy())
-    new = attrs.evolve(first.rows[-1], node_id="new", host="", flags=("noaddr",), slot_ranges=())
+    first = with_info(first, "cluster_members_state:member")
+    new = attrs.evolve(first.rows[-1], node_id="new", host="", flags=tuple(flags.split(",")), slot_ranges=())
     findings = examine([attrs.evolve(first, rows=(*first.rows, new)), *others])
-    assert not any("CLUSTER FORGET new" in finding.advice for finding in findings)
+    assert any("CLUSTER FORGET new" in finding.advice for finding in findings) == ("fail" in flags)
 
 
 def test_a_node_that_no_member_lists_is_named() -> None:
