@@ -74,10 +74,11 @@ class Shutdown(Job):
             world.run(world.rng.choice((0, 100)))
         if not self.may_meet_fault:
             world.converge()
+            self._accept_zone_balancing()
             self._require_roles()
 
     def _accept_zone_balancing(self) -> None:
-        """Expect the new roles of a shard that has failed over to balance the zones before the nodes stopped."""
+        """Expect the new roles of a shard that has failed over to balance the zones, before the stop or after it."""
         for successor, at_ms in self.world.checker.roles.balanced_ms.items():
             if at_ms >= self._began_ms and successor in self._roles and successor.state.myself.is_master:
                 former, _ = self._roles[successor]
