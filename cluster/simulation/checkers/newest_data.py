@@ -5,8 +5,8 @@ Unless a fault hinders B during A's start, A must start with version 9 too. If a
 without keys, or has gone back to such a snapshot with SHUTDOWN NOSAVE, that wins instead, and B must have a safety
 snapshot before it drops its data. The same holds for a copy of a running master's AOF whose end is too inexact to tell.
 
-The rule compares the versions that the checker has recorded. It never asks a node which data is newer, because a bug
-in that answer would then excuse itself.
+The rule compares the versions that the checker has recorded. It asks a node only for the estimate of that end, and
+never which data is newer, because a bug in that answer would then excuse itself.
 """
 
 from __future__ import annotations
