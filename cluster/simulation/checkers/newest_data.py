@@ -3,10 +3,10 @@
 Suppose that master A saves version 3 of an item, acknowledges versions 4 to 9, and crashes. Replica B has version 9.
 Unless a fault hinders B during A's start, A must start with version 9 too. If an operator has given A a backup
 without keys, or has gone back to such a snapshot with SHUTDOWN NOSAVE, that wins instead, and B must have a safety
-snapshot before it drops its data. The same holds for a copy of a running master's AOF whose end is too inexact to tell.
+snapshot before it drops its data.
 
-The rule compares the versions that the checker has recorded. It asks a node only for the estimate of that end, and
-never which data is newer, because a bug in that answer would then excuse itself.
+The rule compares the versions that the checker has recorded. It never asks a node which data is newer, because a bug
+in that answer would then excuse itself.
 """
 
 from __future__ import annotations
@@ -19,14 +19,6 @@ from cluster.store.recovery.safety_snapshots import NAME
 
 def _safety_snapshots(node: Node) -> set[str]:
     return set(filter(NAME.fullmatch, node.disk.find(DIR).names))
-
-
-def _may_end_after(master: Node, replica: Node) -> bool:
-    """Return whether the loaded AOF has outgrown its record, and the replica is within the estimate of its end."""
-    end, stream = master.server.history_tracker.loaded.position, replica.replication.state
-    if end is None or not master.server.aof_adapter.has_loaded_aof:
-        return False
-    return end.replid == stream.replid and 0 < end.offset < stream.master_repl_offset < end.reach
 
 
 class NewestData(Rule):
@@ -65,7 +57,7 @@ class NewestData(Rule):
         for replica in self._sources.pop(node, ()):
             if node.is_master and self._promises_to_refill(node) and self._is_ahead(replica, node):
                 is_rolled_back = self._has_rollback[node] and not node.settings.appendonly
-                if not (self._has_backup[node] or is_rolled_back or _may_end_after(node, replica)):
+                if not (self._has_backup[node] or is_rolled_back):
                     self.world.fail(f"{node} starts with older data than its replica {replica}")
                 self._losers[replica] = node
 
