@@ -14,11 +14,11 @@ from __future__ import annotations
 from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import DIR, Node
-from cluster.store.recovery.safety_snapshots import NAME
 
 
 def _safety_snapshots(node: Node) -> set[str]:
-    return set(filter(NAME.fullmatch, node.disk.find(DIR).names))
+    names = node.disk.find(DIR).names
+    return {name for name in names if name.startswith("lost-writes-") and name.endswith((".rdb", ".aof"))}
 
 
 class NewestData(Rule):
