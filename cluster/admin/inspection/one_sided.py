@@ -16,9 +16,9 @@ def find(
 ) -> Iterator[tuple[str, str]]:
     """Yield each problem with its advice, given the CLUSTER NODES of every node that answers."""
     rows = count_rows(tables.values())
-    lost = [row for row in rows if "noaddr" in row.flags]
-    if lost and uses_cluster_members():
-        # A node that joins or moves has no address until its peers have verified one. FORGET would ban it for a minute.
+    # A node that joins or moves has no address until its peers have verified one. FORGET would ban it for a minute.
+    lost = [row for row in rows if "noaddr" in row.flags and {"master", "slave"} & set(row.flags)]
+    if lost and uses_cluster_members():  # Behind a proxy, peers learn the role before the address.
         lost = [row for row in lost if {"fail", "fail?"} & set(row.flags)]
     for node_id in sorted({row.node_id for row in lost}):
         if all(node.node_id != node_id for node in tables):

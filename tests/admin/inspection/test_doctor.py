@@ -528,6 +528,13 @@ def test_doctor_advises_forget_for_a_noaddr_member_only_if_it_is_suspected(flags
     assert any("CLUSTER FORGET new" in finding.advice for finding in findings) == ("fail" in flags)
 
 
+def test_doctor_does_not_advise_forget_for_a_node_without_a_role_if_cluster_info_is_unknown() -> None:
+    first, *others = facts_of(healthy())
+    new = attrs.evolve(first.rows[-1], node_id="new", host="", flags=("noaddr",), slot_ranges=())
+    findings = examine([attrs.evolve(first, rows=(*first.rows, new)), *others])
+    assert not any("CLUSTER FORGET new" in finding.advice for finding in findings)
+
+
 def test_a_node_that_no_member_lists_is_named() -> None:
     *members, new = facts_of(healthy())
     members = [
