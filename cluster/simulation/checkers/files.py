@@ -35,6 +35,7 @@ from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, pro
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.clients.items import Item, with_absence
+from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.disk import Inode
 from cluster.store.persistence.aof_adapter import AofState
@@ -58,6 +59,7 @@ class Copy(NamedTuple):
     """The number of slots that atomic slot migrations had granted by then. A start deletes the keys of a later one."""
     record: bytes | None
     """The file by which a cluster node recognises its own data files."""
+    position: tuple[str, int] | None
 
 
 def _is_data(path: str) -> bool:
@@ -256,12 +258,14 @@ class FileChecker(Rule):
         """Return whether exactly this copy was restored, and no slot has migrated since it was made."""
         return copy.files == _data_files(node) and copy.grants == self.world.checker.migrations.grant_count
 
+    def restored_copy(self, node: Node) -> Copy | None:
+        """Before a start: return the copy whose data files an operator has put back."""
+        copy, is_edited = self._copies.get(node), any(map(_is_data, node.disk.edited))
+        return copy if is_edited and copy and copy.files and copy.files == _data_files(node) else None
+
     def has_backup(self, node: Node) -> bool:
         """Before a start: return whether an operator has put back the copied data files, but not their record."""
-        copy = self._copies.get(node)
-        if copy is None or not copy.files or not any(map(_is_data, node.disk.edited)):
-            return False
-        return copy.files == _data_files(node) and copy.record != node.disk.read(_RECORD)
+        return (copy := self.restored_copy(node)) is not None and copy.record != node.disk.read(_RECORD)
 
     def has_rollback(self, node: Node) -> bool:
         """Before a start: return whether SHUTDOWN NOSAVE has left a snapshot, and nobody has touched it."""
@@ -273,8 +277,8 @@ class FileChecker(Rule):
         """Called when an operator copies the directory of a server."""
         if self.shows_data(node):
             lower_bounds = self._logs[node].written, self._snapshots[node].lower_bound_at_start()
-            grants = self.world.checker.migrations.grant_count
-            self._copies[node] = Copy(_data_files(node), *lower_bounds, grants, node.disk.read(_RECORD))
+            grants, position = self.world.checker.migrations.grant_count, replication_position(node)
+            self._copies[node] = Copy(_data_files(node), *lower_bounds, grants, node.disk.read(_RECORD), position)
 
     def started(self, node: Node) -> None:
         state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]

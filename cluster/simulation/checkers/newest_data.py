@@ -3,7 +3,7 @@
 Suppose that master A saves version 3 of an item, acknowledges versions 4 to 9, and crashes. Replica B has version 9.
 Unless a fault hinders B during A's start, A must start with version 9 too. If an operator has given A a backup
 without keys, or has gone back to such a snapshot with SHUTDOWN NOSAVE, that wins instead, and B must have a safety
-snapshot before it drops its data.
+snapshot before it drops its data. So does a copied AOF that has outgrown its record, if B is only slightly ahead.
 
 The rule compares the versions that the checker has recorded. It never asks a node which data is newer, because a bug
 in that answer would then excuse itself.
@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.checkers.syncs import LOG_DIRECTORY, log_paths
 from cluster.simulation.machines.node import DIR, Node
 
 
@@ -27,6 +28,7 @@ class NewestData(Rule):
         """The replicas of each starting node that no fault has hindered so far."""
         self._has_backup: dict[Node, bool] = {}
         self._has_rollback: dict[Node, bool] = {}
+        self._possible_ends: dict[Node, dict[str, int]] = {}
         self._losers: dict[Node, Node] = {}
         """The replicas whose newer data loses against a backup, each with the master that has loaded it."""
         self._old_snapshots: dict[Node, set[str]] = {}
@@ -39,6 +41,18 @@ class NewestData(Rule):
             self._sources[node] = []
         self._has_backup[node] = self.world.checker.files.has_backup(node)
         self._has_rollback[node] = self.world.checker.files.has_rollback(node)
+        self._possible_ends[node] = self._possible_end(node)
+
+    def _possible_end(self, node: Node) -> dict[str, int]:
+        """Return the offset, by replication id, up to which a copied AOF that has outgrown its record may reach."""
+        copy, record = self.world.checker.files.restored_copy(node), f"{LOG_DIRECTORY}/appendonly.aof.origin"
+        words = copy.files.get(record, b"").split() if copy and node.settings.appendonly else []
+        if not (copy and copy.position and words[2:] and words[2].isdigit()):  # A power cut can tear the record.
+            return {}
+        grown_bytes = sum(len(copy.files.get(path, b"")) for path in log_paths(node)) - int(words[2])
+        replid, offset = copy.position
+        # Only the stream has PINGs, and the GETACK that can follow each write and be nearly three times as long.
+        return {replid: offset + 4 * grown_bytes + 128} if grown_bytes > 0 else {}
 
     def ended(self, node: Node) -> None:
         self._forget_losers(node)
@@ -57,7 +71,9 @@ class NewestData(Rule):
         for replica in self._sources.pop(node, ()):
             if node.is_master and self._promises_to_refill(node) and self._is_ahead(replica, node):
                 is_rolled_back = self._has_rollback[node] and not node.settings.appendonly
-                if not (self._has_backup[node] or is_rolled_back):
+                stream = replica.replication.state
+                may_lack_nothing = stream.master_repl_offset <= self._possible_ends[node].get(stream.replid, -1)
+                if not (self._has_backup[node] or is_rolled_back or may_lack_nothing):
                     self.world.fail(f"{node} starts with older data than its replica {replica}")
                 self._losers[replica] = node
 
