@@ -17,6 +17,9 @@ import struct
 from collections import defaultdict
 from typing import Final
 
+from cluster.gossip.effects import Log
+from cluster.gossip.nodes import Link
+from cluster.gossip.nodes import Node as Peer
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Header, Message, MessageFlags, MessageType
 from cluster.simulation.checkers.roles import DROPS_DATA, ELECTION_WON, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
@@ -70,6 +73,22 @@ class Elections(Rule):
         if NODES_CONF in node.disk.edited:
             self._votes.pop(node, None)
 
+    def started(self, node: Node) -> None:
+        """Check each vote as it is cast. Its line is logged only after all messages that were held with the request."""
+        if not node.in_cluster:
+            return
+        ctx, process = node.engine.context, node.process
+        handle = ctx.handlers[MessageType.FAILOVER_AUTH_REQUEST]
+
+        def on_request(link: Link, sender: Peer | None, message: Message) -> None:
+            earlier = len(ctx.local_effects)
+            handle(link, sender, message)
+            for effect in ctx.local_effects[earlier:]:
+                if process.is_alive and isinstance(effect, Log) and (found := _VOTE.match(effect.text)):
+                    node.scheduler.guarded(self._check_voter, node, found[1], int(found[2]))
+
+        ctx.handlers[MessageType.FAILOVER_AUTH_REQUEST] = on_request
+
     def after_iteration(self, node: Node) -> None:
         if node.is_master:
             self._data_shards[node] = self.world.checker.roles[node].shard
@@ -92,8 +111,6 @@ class Elections(Rule):
             self._check_manual_failover(node)
         elif found := _ELECTION.match(text):
             self._check_candidate(node, int(found[1]))
-        elif found := _VOTE.match(text):
-            self._check_voter(node, found[1], int(found[2]))
         elif text.startswith(ELECTION_WON):
             self._check_winner(node, node.state.election.epoch)
 
