@@ -33,6 +33,7 @@ class Identities:
         self._commits = commits
         self.key = _PREFIX + secret.encode() if secret else b""
         self._next_proof_ms = 0
+        self._proven_link_number = 0
         self._keys: dict[str, tuple[int, bytes]] = {}
         """The term in which each replica has last sent its key, and that key, by node id."""
 
@@ -48,10 +49,9 @@ class Identities:
     def with_proof(self, ack: bytes, now_ms: int) -> bytes:
         """Return what the master gets for an acknowledgement, which may be empty. On a new link, the key is first."""
         stream = self._shard.replication.state
-        if not stream.link_up:
-            self._next_proof_ms = 0
-        elif ack and self.key and now_ms >= self._next_proof_ms:
-            self._next_proof_ms = now_ms + _REPEAT_MS
+        is_due = stream.link_number != self._proven_link_number or now_ms >= self._next_proof_ms
+        if ack and self.key and stream.link_up and is_due:
+            self._proven_link_number, self._next_proof_ms = stream.link_number, now_ms + _REPEAT_MS
             return format_ack(stream.master_repl_offset, self.key) + ack
         return ack
 

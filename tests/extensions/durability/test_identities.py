@@ -68,3 +68,14 @@ def test_a_member_whose_key_has_not_arrived_counts_at_its_address(monkeypatch: p
         links.pop()
     real.node_id, real.announced.listening_port = "", 1234  # Behind NAT.
     assert counts(shard, real, replica)
+
+
+def test_a_member_counts_at_once_on_each_new_link() -> None:
+    shard = ShardHarness(2)
+    master, replica = shard.nodes
+    for value in range(3):  # All within the interval at which the key is repeated.
+        assert master.command("CLIENT", "KILL", "TYPE", "replica") == 1
+        shard.until(lambda: master.replication.feed.replicas and replica.replication.state.link_up)
+        reply = shard.write(master, value)
+        shard.run(20)
+        assert reply.has_left
