@@ -146,6 +146,11 @@ def _require_no_other_replacement(view: DiscoveryView, source: NodeInfo, mine: R
         can_tell = row.entry in view.contacts and row.node_id not in lost
         if has_just_joined or (may_have_my_slots and can_tell and row.node_id not in own_rows):
             raise MustWait(f"waiting for {row.entry or row.node_id} to report its shard, which may be this node's")
+    # The source can have the epoch of a new master before it has that master's row, role or slots.
+    masters = {(row.node_id, bool(row.slots)) for row in source.rows if row.is_master}
+    for row in own_rows.values():
+        if row.is_master and row.shard_id == mine.shard_id and (row.node_id, bool(row.slots)) not in masters:
+            raise MustWait(f"waiting for the cluster to know {row.entry or row.node_id} as this shard's master")
 
 
 def _require_sound_bootstrap(view: DiscoveryView, source: NodeInfo, me: NodeInfo) -> None:

@@ -181,6 +181,22 @@ def test_a_replacement_becomes_a_master_without_slots_only_if_no_master_can_be_o
         assert place_of(source, *node_infos, at="a", away="" if node_infos else "n").rows[-1].is_master
 
 
+@pytest.mark.parametrize(
+    ("slots", "seen"),
+    [
+        pytest.param(0, [], id="no row"),
+        pytest.param(0, [master("n", is_master=False, is_heard=False)], id="no role"),
+        pytest.param(1, [master("n")], id="no slots"),
+    ],
+)
+def test_a_replacement_waits_until_the_table_shows_the_new_master_of_its_shard(slots: int, seen: list[Row]) -> None:
+    source = member("x", (LOST_REPLICA, silent(master("b", slots)), *seen, *OTHER_SHARDS), epoch=1, gone=ids("b"))
+    first = member("n", [master("n", slots, shard_id=node_id("b"))], knows="x", stage=Stage.JOINING, epoch=1)
+
+    with pytest.raises(MustWait, match="waiting for the cluster to know n:1"):
+        place_of(source, first, at="a")
+
+
 def test_only_a_replacement_that_would_be_a_master_without_slots_waits_for_the_names_of_shards() -> None:
     for former in (master("a", 1), replica("a", "x")):
         assert place_of(member("x", (silent(former), *OTHER_SHARDS)), at="a", away="y").stage is Stage.JOINING
