@@ -10,7 +10,7 @@ from collections import defaultdict
 
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.texts import short
-from cluster.simulation.clients.items import Item, Value
+from cluster.simulation.clients.items import Expiring, Item, Value
 from cluster.simulation.machines.node import Node
 
 
@@ -40,12 +40,17 @@ class Majorities(Rule):
         if value is None or not is_settled or not self.world.checker.owners.is_in_shard(item.slot, node):
             return
         members = [other for other in self.world.nodes if other.in_cluster and other.node_id in shard_config.members]
-        lacking = [member for member in members if not self._has_had(member, item, item.since(value))]
+        unix_ms = node.unix_ns() // 1_000_000
+        lacking = [member for member in members if not self._has_had(member, item, item.since(value), unix_ms)]
         if len(shard_config.members) - len(lacking) < shard_config.quorum:
             self.world.fail(f"{node} shows {item} as {short(value)}, which no majority has: {lacking} lack it")
 
-    def _has_had(self, member: Node, item: Item, values: list[Value]) -> bool:
-        return any(value in values for value in (item.value_on(member), *reversed(self._had[member, item])))
+    def _has_had(self, member: Node, item: Item, values: list[Value], unix_ms: int) -> bool:
+        """An expired value counts as None too: deleting the last live field of a hash can leave an expired one."""
+        present = item.value_on(member)
+        if type(present) is Expiring and present.unix_ms < unix_ms and None in values:
+            return True
+        return any(value in values for value in (present, *reversed(self._had[member, item])))
 
     # -- mode changes -----------------------------------------------------------------------------------
 
