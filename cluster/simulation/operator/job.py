@@ -96,8 +96,8 @@ class Job(abc.ABC):
     def execute(self) -> None:
         """Run the command until it succeeds or has refused for good, and then require a converged world."""
         world = self.world
-        forget_removed_nodes(world)
         has_met_fault = self.may_meet_fault = world.scripts > 0
+        forget_removed_nodes(world)  # The fault may hit this removal, and outlast its own steps.
         has_succeeded = self.run()
         if has_met_fault:
             self.recover()
