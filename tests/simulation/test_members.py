@@ -212,6 +212,22 @@ def test_a_lost_disk_beside_an_empty_replica_awaits_the_operator_whose_advice_wo
     perform(world, f"{remedy}; expect node0 r in-shard-with-slots")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("count", "replicas", "lost"), [(3, 2, 1), (6, 1, 2)])
+def test_the_operator_sends_one_takeover_after_most_masters_have_lost_their_disks(
+    count: int, replicas: int, lost: int
+) -> None:
+    world = formed(count, replicas)
+    perform(world, "wait 200; send masters CONFIG SET durable-writes no; wait 300")
+    masters = [node for node in world.nodes if node.is_master][:lost]
+    lose_disks(*masters)
+    await_reason(masters[0], "most masters are unreachable")
+
+    perform(world, "take-advice; expect nodes in-shard-with-slots")
+
+    assert sum(node.has_logged("Taking over the master") for node in world.nodes) == 1
+
+
 @pytest.mark.ci
 def test_a_master_without_replica_and_persistence_takes_its_slots_again_and_its_former_self_keeps_its_keys() -> None:
     world = formed(3, 0, appendonly=False, save="")
