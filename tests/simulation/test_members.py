@@ -213,12 +213,22 @@ def test_a_lost_disk_beside_an_empty_replica_awaits_the_operator_whose_advice_wo
 
 
 @pytest.mark.slow
+def test_durable_writes_stay_off_if_they_are_switched_off_directly_after_the_bootstrap() -> None:
+    world = formed(3, 2)
+    master = next(node for node in world.nodes if node.is_master)
+
+    perform(world, f"send {master} CONFIG SET durable-writes no; wait 500")
+
+    assert master.command("CONFIG", "GET", "durable-writes")[1] == b"no"
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "replicas", "lost"), [(3, 2, 1), (6, 1, 2)])
 def test_the_operator_sends_one_takeover_after_most_masters_have_lost_their_disks(
     count: int, replicas: int, lost: int
 ) -> None:
     world = formed(count, replicas)
-    perform(world, "wait 200; send masters CONFIG SET durable-writes no; wait 300")
+    perform(world, "send masters CONFIG SET durable-writes no; wait 300")
     masters = [node for node in world.nodes if node.is_master][:lost]
     lose_disks(*masters)
     await_reason(masters[0], "most masters are unreachable")

@@ -169,8 +169,8 @@ class Reconciler:
         self._review_my_entry(view, former)
         own_address.review(self._ctx)  # Behind a proxy, no peer can ping this node before it has told its address.
         self._try_my_address_for_neighbours()
-        self._set_mode()
         reasons = (self._take_over(view), self._forget_replaced(), self._settle(view), self._list_mismatch(view))
+        self._set_mode()  # In the tick in which the node joins, or the next would undo an operator's CONFIG SET.
         return next(filter(None, reasons), "")
 
     def _note_entries(self, view: DiscoveryView) -> None:

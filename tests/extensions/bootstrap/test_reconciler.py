@@ -149,7 +149,8 @@ def test_the_record_keeps_the_mode_until_the_node_is_a_member_of_a_durable_shard
     node: NodeHarness, stage: Stage, mode: str
 ) -> None:
     node.own.is_active = True
-    reconciler = node.reconciler(stage=stage, mode="yes")
+    node.peer("a")  # A joining node waits until it connects.
+    reconciler = node.reconciler("am", stage, mode="yes")
 
     reconciler.advance(view_of())
 
