@@ -2,8 +2,9 @@
 
 Suppose that master A saves version 3 of an item, acknowledges versions 4 to 9, and crashes. Replica B has version 9.
 Unless a fault hinders B during A's start, A must start with version 9 too. If an operator has given A a backup
-without keys, or has gone back to such a snapshot with SHUTDOWN NOSAVE, that wins instead, and B must have a safety
-snapshot before it drops its data. So does a copied AOF that has outgrown its record, if B is only slightly ahead.
+without keys, has gone back to such a snapshot with SHUTDOWN NOSAVE, or has declared a restore, that wins instead, and B
+must have a safety snapshot before it drops its data. So does a copied AOF that has outgrown its record, unless B is
+surely past its end under the same replication id. Writes under a later id do not prove that B has all of the file.
 
 The rule compares the versions that the checker has recorded. It never asks a node which data is newer, because a bug
 in that answer would then excuse itself.
@@ -14,6 +15,7 @@ from __future__ import annotations
 from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.syncs import LOG_DIRECTORY, log_paths
+from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import DIR, Node
 
 
@@ -29,6 +31,8 @@ class NewestData(Rule):
         self._has_backup: dict[Node, bool] = {}
         self._has_rollback: dict[Node, bool] = {}
         self._possible_ends: dict[Node, dict[str, int]] = {}
+        self._final_offsets: dict[str, int] = {}
+        """Where each stream has ended, if a graceful shutdown has left its exact end to a replica."""
         self._losers: dict[Node, Node] = {}
         """The replicas whose newer data loses against a backup, each with the master that has loaded it."""
         self._old_snapshots: dict[Node, set[str]] = {}
@@ -54,7 +58,17 @@ class NewestData(Rule):
         # Only the stream has PINGs, and the GETACK that can follow each write and be nearly three times as long.
         return {replid: offset + 4 * grown_bytes + 128} if grown_bytes > 0 else {}
 
+    def _may_lack_nothing(self, master: Node, replica: Node) -> bool:
+        stream = replica.replication.state
+        offsets = self._final_offsets | {stream.replid: stream.master_repl_offset}
+        return any(offsets.get(replid, 0) <= end for replid, end in self._possible_ends[master].items())
+
     def ended(self, node: Node) -> None:
+        is_stopped_master = node.has_started and node.process.exit_code == 0 and not node.replication.state.is_replica
+        if is_stopped_master and (end := replication_position(node)):
+            others = [other for other in self.world.nodes if other is not node and other.is_ready]
+            if end in map(replication_position, others):
+                self._final_offsets[end[0]] = end[1]
         self._forget_losers(node)
         self.poll()
 
@@ -71,9 +85,8 @@ class NewestData(Rule):
         for replica in self._sources.pop(node, ()):
             if node.is_master and self._promises_to_refill(node) and self._is_ahead(replica, node):
                 is_rolled_back = self._has_rollback[node] and not node.settings.appendonly
-                stream = replica.replication.state
-                may_lack_nothing = stream.master_repl_offset <= self._possible_ends[node].get(stream.replid, -1)
-                if not (self._has_backup[node] or is_rolled_back or may_lack_nothing):
+                is_restored = self._has_backup[node] or self.world.checker.roles[node].is_declared
+                if not (is_restored or is_rolled_back or self._may_lack_nothing(node, replica)):
                     self.world.fail(f"{node} starts with older data than its replica {replica}")
                 self._losers[replica] = node
 
