@@ -93,7 +93,7 @@ AT_SUCCESSION: Final[dict[str, Callable[[Succession], bool]]] = {
 }
 """The loss windows of a new master, of which the first match applies.
 
-Everything that the new master has had since it last loaded a data set must survive.
+Everything that the new master has had since it last loaded a data set or changed its shard must survive.
 """
 
 AT_START: Final[dict[str, Callable[[InvariantChecker, Node], bool]]] = {

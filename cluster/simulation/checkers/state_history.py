@@ -47,7 +47,7 @@ class StateHistory:
         self.states = [State({}, {})]
         self.versions: Versions = {}
         self.best: Versions = {}
-        """The greatest versions since the server last loaded a data set."""
+        """The greatest versions since the server last loaded a data set or changed its shard."""
         self.is_whole: bool = True
         """False after a restart whose files guarantee less than the last process had, until a full sync or a write."""
         self.is_edited: bool = False
@@ -101,6 +101,11 @@ class StateHistory:
         self.read_memory()
         latest = {item: item.version_of(self.values.get(item), len(item.history) - 1) for item in items}
         self.versions, self.best = self.versions | latest, self.best | latest
+
+    def change_shard(self) -> None:
+        """Forget the values that the server has dropped. Its former shard may have migrated them to the new one."""
+        self.read_memory()
+        self.best = dict(self.versions)
 
     # -- reading ----------------------------------------------------------------------------------------
 
