@@ -5,7 +5,8 @@ exceptions: a lagging replica replays its master's earlier migrations from the r
 replica completes a slot grant that its master had recorded.
 
 During a failover, a slot keeps an owner even if the node has heard from the former master but not yet from its
-successor. After convergence, all masters have different config epochs.
+successor. That excludes a slot that the successor claims only after its promotion, such as one of an unfinished import.
+After convergence, all masters have different config epochs.
 """
 
 from __future__ import annotations
@@ -41,6 +42,8 @@ class SlotTables(Rule):
         """
         self._steady: dict[tuple[str, int], int] = {}
         """The slots that an id has claimed in all its time under a config epoch. A late message can lack the others."""
+        self._inherited: dict[str, int] = {}
+        """The slots that a master has claimed ever since its promotion, under any config epoch."""
 
     def started(self, node: Node) -> None:
         self._versions.pop(node, None)
@@ -54,6 +57,9 @@ class SlotTables(Rule):
         if myself.is_master:
             claim = myself.node_id, myself.config_epoch
             self._steady[claim] = self._steady.get(claim, -1) & myself.slot_bits
+            self._inherited[myself.node_id] = self._inherited.get(myself.node_id, -1) & myself.slot_bits
+        else:
+            self._inherited.pop(myself.node_id, None)
         before, self._tables[node] = self._tables.get(node, {}), {slot: state.owners[slot] for slot in self.world.slots}
         for slot, former in before.items():
             if former is not None and former.node_id in state.nodes and state.owners[slot] is not former:
@@ -64,7 +70,8 @@ class SlotTables(Rule):
         myself = node.state.myself
         if owner is None:
             if former.master is not None and former.master is not myself and self._keeps(former.master, slot):
-                self.world.fail(f"{node} takes slot {slot} from {former.node_id}, and not for its successor")
+                if self._inherited.get(former.master.node_id, -1) >> slot & 1:
+                    self.world.fail(f"{node} takes slot {slot} from {former.node_id}, and not for its successor")
             return
         is_replayed = former is myself.master and replication_position(node) != replication_position(node.master)
         if is_replayed or (former is not myself and _resumes_export(node, slot)):
