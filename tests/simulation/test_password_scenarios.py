@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -396,6 +397,22 @@ def test_meet_of_an_administrator_admits_that_address_only_until_its_handshake_e
     world.run(1500)
 
     assert stranger.node_id not in member.state.nodes
+
+
+def test_members_forget_a_removed_password_although_their_links_have_proved_the_new_one_too() -> None:
+    world = started(OLD)
+    for node in world.nodes:
+        ask(node, OLD, "ACL", "SETUSER", "default", f">{NEW}")
+    perform(world, "partition node0; wait 3000; repair-network")
+    assert is_meshed(world.nodes)
+
+    for node in world.nodes:
+        ask(node, NEW, "ACL", "SETUSER", "default", f"<{OLD}")
+
+    assert is_meshed(world.nodes) and not any(map(refusals, world.nodes))
+    for node in world.nodes:
+        keys = json.loads(node.disk.read(NODES_CONF + SUFFIX) or b"")
+        assert list(keys["members"].values()) == 2 * keys["own"]
 
 
 @pytest.mark.parametrize("shape", ["cluster 2 2 2", "cluster 3:yes", "share; form 3 2"])
