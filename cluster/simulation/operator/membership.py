@@ -121,6 +121,19 @@ class Removal(Change):
         super().__init__(world, old, *others)
         self._old, self._old_id = old, old.node_id
 
+    def recover(self) -> None:
+        """Wait for the end of the ban if a failover has given slots to the old node after others had forgotten it."""
+        world = self.world
+        world.end_faults()
+        begin_ms = world.now_ms
+        while self._is_forgotten_owner() and world.now_ms - begin_ms < 1000 * self._old.settings.cluster_blacklist_ttl:
+            world.run(POLL_MS)
+        super().recover()
+
+    def _is_forgotten_owner(self) -> bool:
+        nodes = [node for node in self.world.present if node.is_ready and node.in_cluster]
+        return self._old in nodes and _has_slots(self._old) and any(self._old_id not in n.state.nodes for n in nodes)
+
     def ended(self, *, has_succeeded: bool) -> None:
         if has_succeeded:
             self.world.retire(self._old)
