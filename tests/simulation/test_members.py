@@ -213,6 +213,25 @@ def test_a_lost_disk_beside_an_empty_replica_awaits_the_operator_whose_advice_wo
 
 
 @pytest.mark.slow
+def test_durable_writes_do_not_begin_without_a_replica_that_is_joining_through_a_proxy() -> None:
+    """The replica would still be an ordinary one, which other masters could elect without the committed writes."""
+    world = machines(3, 2)
+    perform(world, "hide-callers; start nodes; expect-whole 5000")
+    master = world.nodes[0].master
+    replica = next(node for node in world.nodes if node is not master)
+    former_id = replica.node_id
+    perform(world, f"switch {master} no; wait 200")
+    lose_disks(replica)
+    world.run_until(lambda: former_id not in master.state.nodes and replica.replication.state.link_up, LIMIT_MS)
+
+    perform(world, f"partition {replica}; switch {master} yes; wait 300")
+
+    assert not master.is_durable
+    perform(world, f"repair-network; switch-until-accepted {master} yes")
+    assert replica.node_id in master.shard.shard_config.members
+
+
+@pytest.mark.slow
 def test_durable_writes_stay_off_if_they_are_switched_off_directly_after_the_bootstrap() -> None:
     world = formed(3, 2)
     master = next(node for node in world.nodes if node.is_master)

@@ -27,7 +27,7 @@ from cluster.gossip.extensions.causes import Cause
 from cluster.gossip.failure_detection import health
 from cluster.gossip.failure_detection.failure_detector import is_heard
 from cluster.gossip.nodes import Link, Node, NodeFlags
-from cluster.gossip.ownership import my_role
+from cluster.gossip.ownership import my_role, peer_roles
 from cluster.gossip.wire.messages import Header
 from cluster.store.replication.replica import ReplicaState
 
@@ -127,6 +127,10 @@ class Reconciler:
                 return
             node = Node(node_info.node_id, NodeFlags.NOADDR, created_ms=ctx.now_ms)
             state.add_node(node)
+        # Behind a proxy, a new replica syncs before this master can ping it. If durable writes began without it in that
+        # time, the other masters could still elect it, although it lacks the committed writes.
+        if header.master_id == state.myself.node_id and node.master is None and not node.is_master:
+            peer_roles.learn_role(ctx, node, header)
         record.gone += gone
         # For an entry of this node's list, its own requests are the better evidence (_note_entries).
         if node_info.entry and (
