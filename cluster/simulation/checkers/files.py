@@ -338,6 +338,9 @@ class FileChecker(Rule):
                 snapshot.check_changes()
                 self._logs[node].sample()
 
+    def changed_shard(self, node: Node) -> None:
+        self[node].change_shard()
+
     def on_log(self, node: Node, text: str) -> None:
         state_history, snapshot = self[node], self._snapshots[node]
         if text.startswith(DROPS_DATA):

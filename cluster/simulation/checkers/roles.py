@@ -90,7 +90,7 @@ class Roles(Rule):
             self._master_hosts[node], role = host, self[node]
             if node.master is not node and not _has_outdated_address(node):
                 if not self.are_of_one_shard(node, node.master) and node.is_ready and not node.is_loading:
-                    self.world.checker.files[node].change_shard()
+                    self.world.checker.changed_shard(node)
                 role.shard, role.planned_ms, role.forced_ms = self[node.master].shard, 0, 0
         if node.server.stopping.in_progress:
             self._stopping_ms.setdefault(node, self.world.now_ms)

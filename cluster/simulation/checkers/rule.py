@@ -44,6 +44,9 @@ class Rule:
     def on_sentinel_log(self, sentinel: Sentinel, text: str) -> None:
         """Called with each line of a Sentinel's log."""
 
+    def changed_shard(self, node: Node) -> None:
+        """Called when a running server begins to follow a master of another shard."""
+
     def ended(self, node: Node) -> None:
         """Called when a server's process has ended. Its memory can still be inspected."""
 
