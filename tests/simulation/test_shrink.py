@@ -78,6 +78,20 @@ def test_shrink_is_repeated_although_the_emptied_durable_master_refuses_clients(
     run(Script(0, steps_in(steps), {"durable_writes": "yes"}))
 
 
+def test_shrink_is_repeated_after_the_ban_if_its_node_takes_over_when_a_master_has_forgotten_it() -> None:
+    """The reset precedes FORGET, so the node can take over only after it has got its former directory back."""
+    world = World(1, appendfsync="always", cluster_blacklist_ttl=25)
+    perform(world, "form 4 2; send masters CONFIG SET durable-writes no; wait 500; name any-replica =r; copy-folder r")
+    interruption = "until-tool 'Sending CLUSTER FORGET' 4000, until-step 1, kill-tool"
+    comeback = "kill r, put-back r, start r, until r in-sync, wait 100"
+    takeover = "send r CLUSTER FAILOVER TAKEOVER, until r master 6000"
+
+    perform(world, f"meanwhile {interruption}, {comeback}, {takeover}; shrink r")
+
+    assert world.retired[0].has_logged("Taking over the master")
+    assert [len(node.state.nodes) for node in world.nodes] == [3] * 3
+
+
 def swap_behind_dns(world: World, one: Node, other: Node, meanwhile: str = "wait 0") -> None:
     """Restart two members at each other's address, while their names keep the old ones."""
     names = dict(world.network.names)

@@ -33,6 +33,20 @@ def _nodes_knowing(nodes: list[Node], node_id: str) -> list[Node]:
     return [node for node in nodes if node.in_cluster and node.node_id != node_id and node_id in node.state.nodes]
 
 
+def _outwait_ban(world: World, leaving: list[Node]) -> None:
+    """Wait for the end of the ban if a failover has given slots to a leaving node after others had forgotten it."""
+
+    def is_forgotten_owner(old: Node) -> bool:
+        nodes = [node for node in world.present if node.is_ready and node.in_cluster]
+        return old in nodes and _has_slots(old) and any(old.node_id not in node.state.nodes for node in nodes)
+
+    world.end_faults()
+    begin_ms = world.now_ms
+    for old in leaving:
+        while is_forgotten_owner(old) and world.now_ms - begin_ms < 1000 * old.settings.cluster_blacklist_ttl:
+            world.run(POLL_MS)
+
+
 class Change(Job):
     """A job in which nodes (``changing``) join or leave.
 
@@ -122,17 +136,8 @@ class Removal(Change):
         self._old, self._old_id = old, old.node_id
 
     def recover(self) -> None:
-        """Wait for the end of the ban if a failover has given slots to the old node after others had forgotten it."""
-        world = self.world
-        world.end_faults()
-        begin_ms = world.now_ms
-        while self._is_forgotten_owner() and world.now_ms - begin_ms < 1000 * self._old.settings.cluster_blacklist_ttl:
-            world.run(POLL_MS)
+        _outwait_ban(self.world, [self._old])
         super().recover()
-
-    def _is_forgotten_owner(self) -> bool:
-        nodes = [node for node in self.world.present if node.is_ready and node.in_cluster]
-        return self._old in nodes and _has_slots(self._old) and any(self._old_id not in n.state.nodes for n in nodes)
 
     def ended(self, *, has_succeeded: bool) -> None:
         if has_succeeded:
@@ -223,6 +228,10 @@ class Shrink(Change):
     def __init__(self, world: World, leaving: list[Node]) -> None:
         super().__init__(world, *leaving)
         self._leaving = leaving
+
+    def recover(self) -> None:
+        _outwait_ban(self.world, self._leaving)
+        super().recover()
 
     def command_line(self) -> Words:
         return "shrink", self.contact(*self._leaving), *(node.name for node in self._leaving)
