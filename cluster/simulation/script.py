@@ -238,7 +238,7 @@ def validate(steps: Sequence[str]) -> None:
             try:
                 names, words = _words_of(part)
                 for name in names:
-                    if part != step and name in ("heal", "check", "end-faults"):
+                    if part != step and name in table.AWAIT_BACKGROUND:
                         raise ScriptError(f"{name} waits for the background, so it cannot run there")
                     _check_prerequisites(name, earlier, is_in_background=part != step)
                     _check_words(name, words, given)
