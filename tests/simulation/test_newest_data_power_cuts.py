@@ -6,7 +6,9 @@ import pytest
 
 from cluster.simulation.machines.node import DIR, Configuration
 from cluster.simulation.script import perform
-from tests.support.simulated_restarts import AOF, CACHE, outcome, shard
+from cluster.simulation.world import World
+from cluster.store.replication.refill import Search
+from tests.support.simulated_restarts import AOF, CACHE, SNAPSHOTS, outcome, shard
 
 pytestmark = pytest.mark.slow
 
@@ -35,3 +37,30 @@ def test_an_aof_without_a_whole_command_after_a_power_cut_is_refilled(kept_bytes
     disk.write(incr, rest)
 
     assert outcome(world, "start node0") == ("node0", value)
+
+
+def with_aof_turned_on(steps: str) -> World:
+    """Return a shard whose master has started with ``appendonly no``, and has lost its last writes in a power cut."""
+    world = World(1, cluster_node_timeout=15_000, failover_behavior="default", **SNAPSHOTS)
+    perform(world, "cluster 2; clients log; send node0 CONFIG SET appendonly yes; wait 300; burst 600; wait 1700")
+    perform(world, f"{steps}; burst 50; wait 100; writes off; lose-unsynced node0")
+    return world
+
+
+def test_the_checker_demands_no_refill_of_an_aof_that_was_turned_on_at_run_time_and_may_lack_nothing() -> None:
+    world = with_aof_turned_on("send node0 CONFIG SET appendfsync no")
+
+    perform(world, "start node0; wait 1500")
+
+    assert world.nodes[0].server.own_files.loaded.is_aof and not world.nodes[0].server.refill.source
+
+
+@pytest.mark.parametrize("save", ["send node0 SAVE", ""], ids=["snapshot", "outdated aof"])
+def test_the_checker_demands_a_refill_if_the_aof_was_turned_off_again(
+    save: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = with_aof_turned_on(f"send node0 CONFIG SET appendonly no; {save}")
+    monkeypatch.setattr(Search, "_is_ahead", lambda *_: False)
+
+    with pytest.raises(AssertionError, match="node0 starts with older data than its replica node1"):
+        perform(world, "start node0; wait 1500")

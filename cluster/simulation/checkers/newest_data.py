@@ -17,6 +17,7 @@ from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.syncs import LOG_DIRECTORY, log_paths
 from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import DIR, Node
+from cluster.store.persistence.aof_adapter import AofState
 
 
 def _safety_snapshots(node: Node) -> set[str]:
@@ -30,6 +31,9 @@ class NewestData(Rule):
         """The replicas of each starting node that no fault has hindered so far."""
         self._has_backup: dict[Node, bool] = {}
         self._has_rollback: dict[Node, bool] = {}
+        self._started_without_aof: dict[Node, bool] = {}
+        self._has_runtime_aof: dict[Node, bool] = {}
+        """Whether each node has crashed with an AOF that was turned on at run time. Its next start loads that file."""
         self._possible_ends: dict[Node, dict[str, int]] = {}
         self._final_offsets: dict[str, int] = {}
         """Where each stream has ended, if a graceful shutdown has left its exact end to a replica."""
@@ -64,6 +68,9 @@ class NewestData(Rule):
         return any(offsets.get(replid, 0) <= end for replid, end in self._possible_ends[master].items())
 
     def ended(self, node: Node) -> None:
+        if node.has_started:
+            has_crashed_with_aof = node.process.exit_code != 0 and node.server.aof.state is AofState.ON
+            self._has_runtime_aof[node] = has_crashed_with_aof and self._started_without_aof.get(node, False)
         is_stopped_master = node.has_started and node.process.exit_code == 0 and not node.replication.state.is_replica
         if is_stopped_master and (end := replication_position(node)):
             others = [other for other in self.world.nodes if other is not node and other.is_ready]
@@ -81,6 +88,7 @@ class NewestData(Rule):
             replicas[:] = [replica for replica in replicas if self._can_deliver(replica, master)]
 
     def started(self, node: Node) -> None:
+        self._started_without_aof[node] = not node.settings.appendonly
         self.poll()
         for replica in self._sources.pop(node, ()):
             if node.is_master and self._promises_to_refill(node) and self._is_ahead(replica, node):
@@ -121,7 +129,7 @@ class NewestData(Rule):
             # After a crash, the master knows only roughly where its own append-only file ends.
             return master in self.world.checker.owners.restored or not master.server.aof_adapter.has_loaded_aof
         is_deliberate = files[master].is_edited or files.rolled_back.get(master, False)
-        return not (is_deliberate or master.settings.appendonly)
+        return not (is_deliberate or master.settings.appendonly or self._has_runtime_aof.get(master, False))
 
     def _is_ahead(self, replica: Node, master: Node) -> bool:
         """Return whether a replica surely has a later write than the master, and is behind it in no item.
