@@ -64,3 +64,29 @@ def test_the_checker_demands_a_refill_if_the_aof_was_turned_off_again(
 
     with pytest.raises(AssertionError, match="node0 starts with older data than its replica node1"):
         perform(world, "start node0; wait 1500")
+
+
+def with_emptied_aof_turned_on() -> World:
+    """Return the same, but with an AOF that leaves the master without keys."""
+    world = World(1, cluster_node_timeout=15_000, failover_behavior="default", **SNAPSHOTS)
+    perform(world, "cluster 2; send node0 CONFIG SET appendonly yes; wait 300; send node0 SET k old; wait 100")
+    perform(world, "send node0 DEL k; wait 2700; send node0 CONFIG SET appendfsync no")
+    perform(world, "clients log; burst 1; wait 20; writes off; lose-unsynced node0")
+    return world
+
+
+def test_the_checker_demands_no_refill_of_an_aof_without_keys_that_was_turned_on_at_run_time() -> None:
+    world = with_emptied_aof_turned_on()
+
+    perform(world, "start node0; wait 1500")
+
+    assert world.nodes[0].server.own_files.loaded.is_aof and not world.nodes[0].key_count
+
+
+def test_the_checker_demands_a_refill_if_an_aof_that_was_turned_on_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = with_emptied_aof_turned_on()
+    del world.nodes[0].disk.find(DIR).names["appendonlydir"]
+    monkeypatch.setattr(Search, "_is_ahead", lambda *_: False)
+
+    with pytest.raises(AssertionError, match="node0 starts with older data than its replica node1"):
+        perform(world, "start node0; wait 1500")

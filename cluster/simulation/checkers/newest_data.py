@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.checkers.syncs import LOG_DIRECTORY, log_paths
+from cluster.simulation.checkers.syncs import LOG_DIRECTORY, MANIFEST, log_paths
 from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import DIR, Node
 from cluster.store.persistence.aof_adapter import AofState
@@ -47,6 +47,8 @@ class NewestData(Rule):
         has_list = any(path.endswith((".replicas", "nodes.conf")) for path in node.disk.files(DIR))
         if not has_list:  # Only a real start is slow enough for replicas to get into the queue of its port.
             self._sources[node] = []
+        if not node.disk.read(MANIFEST):
+            self._has_runtime_aof[node] = False
         self._has_backup[node] = self.world.checker.files.has_backup(node)
         self._has_rollback[node] = self.world.checker.files.has_rollback(node)
         self._possible_ends[node] = self._possible_end(node)
@@ -125,11 +127,13 @@ class NewestData(Rule):
             return False
         if master.in_cluster and not master.state.myself.slot_count:
             return False  # It has lost its nodes.conf, and is a new node.
+        has_runtime_aof = self._has_runtime_aof.get(master, False)
         if not master.key_count:
             # After a crash, the master knows only roughly where its own append-only file ends.
-            return master in self.world.checker.owners.restored or not master.server.aof_adapter.has_loaded_aof
+            has_loaded_aof = master.server.aof_adapter.has_loaded_aof or has_runtime_aof
+            return master in self.world.checker.owners.restored or not has_loaded_aof
         is_deliberate = files[master].is_edited or files.rolled_back.get(master, False)
-        return not (is_deliberate or master.settings.appendonly or self._has_runtime_aof.get(master, False))
+        return not (is_deliberate or master.settings.appendonly or has_runtime_aof)
 
     def _is_ahead(self, replica: Node, master: Node) -> bool:
         """Return whether a replica surely has a later write than the master, and is behind it in no item.
