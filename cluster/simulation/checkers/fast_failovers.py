@@ -13,6 +13,7 @@ from typing import Final
 from cluster.simulation.checkers.roles import ELECTION_WON, FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
+from cluster.store.persistence.aof_adapter import AofState
 
 IN_SYNC_MS: Final = 250
 """A link that ends so long before the replica notices the crash still counts."""
@@ -32,6 +33,8 @@ class FastFailovers(Rule):
         """The offset up to which each server may have acknowledged writes."""
         self._timeouts_ms: dict[Node, int] = {}
         """The time from which on the node timeout may have passed for each ended process."""
+        self._ended_without_aof: dict[Node, bool] = {}
+        """Whether each process has ended without a complete AOF. ``appendonly`` is set before that file is written."""
 
     def after_iteration(self, node: Node) -> None:
         if not node.replication.feed.has_news_for_replicas():
@@ -43,6 +46,7 @@ class FastFailovers(Rule):
 
     def ended(self, node: Node) -> None:
         self._unlinked.setdefault(node, self.world.now_ms)
+        self._ended_without_aof[node] = node.has_started and node.server.aof.state is not AofState.ON
         self._timeouts_ms[node] = 0
         if node.in_cluster and not self._was_missed(node):
             self._timeouts_ms[node] = self.world.now_ms + node.settings.cluster_node_timeout * 9 // 10
@@ -60,16 +64,17 @@ class FastFailovers(Rule):
         elif text.startswith(FULL_SYNC_DONE):  # The link can come up and end within this iteration.
             self._unlinked[node] = self._snapshots_ms.pop(node, 0)
         elif text.endswith(_HANDOVER_AT_SHUTDOWN) and not node.is_durable:
-            self._check_files(node)
+            self._check_files(node, _persistence_rank(node.master))
             shutdown = node.master.server.stopping.options
             if shutdown and not (shutdown.failover or _owns_roles(node.master)):
                 self.world.fail(f"{node.master} hands over to {node} without a request")
         elif text.startswith(ELECTION_WON) and not node.is_durable and self._replaces_crashed_master(node):
-            self._check_files(node)
+            master_rank = _persistence_rank(node.master, lacks_aof=self._ended_without_aof[node.master])
+            self._check_files(node, master_rank)
             timeouts = node.settings.cluster_crash_timeout, node.settings.cluster_silence_timeout
             if max(timeouts) <= 0 and not _owns_roles(node):
                 self.world.fail(f"{node} replaces {node.master} before the node timeout, without a request")
-            needs_proof = _persistence_rank(node.master) and node.settings.cluster_silence_timeout <= 0
+            needs_proof = master_rank and node.settings.cluster_silence_timeout <= 0
             if needs_proof and node.replication.state.master_repl_offset < self._offsets.get(node.master, 0):
                 self.world.fail(f"{node} replaces {node.master} before the node timeout, although it lacks writes")
             if self._unlinked.get(node, self.world.now_ms) < node.master.ended_ms - IN_SYNC_MS:
@@ -80,8 +85,8 @@ class FastFailovers(Rule):
         is_manual = roles.is_planned(node) or roles.is_forced(node)
         return not is_manual and self.world.now_ms < self._timeouts_ms.get(node.master, 0)
 
-    def _check_files(self, node: Node) -> None:
-        if _persistence_rank(node) < _persistence_rank(node.master):
+    def _check_files(self, node: Node, master_rank: int) -> None:
+        if _persistence_rank(node) < master_rank:
             self.world.fail(
                 f"{node} replaces {node.master} before the node timeout, although it has weaker persistence"
             )
@@ -93,6 +98,6 @@ def _owns_roles(node: Node) -> bool:
     return settings.failover_behavior == "hashslot" or bool(settings.cluster_members) or settings.durable_writes != "no"
 
 
-def _persistence_rank(node: Node) -> int:
+def _persistence_rank(node: Node, *, lacks_aof: bool = False) -> int:
     """Return 2 for a node with an append-only file, 1 for one with save points, and else 0."""
-    return 2 if node.settings.appendonly else int(bool(node.settings.save))
+    return 2 if node.settings.appendonly and not lacks_aof else int(bool(node.settings.save))
