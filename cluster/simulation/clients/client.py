@@ -160,7 +160,8 @@ class Client:
         self._send([list(self._workload.confirmation)], on_outcome, self._connections[self._node, self._port])
 
     def _read_concurrently(self, master: Node) -> None:
-        self.read_from(self._rng.choice([node for node in self._world.nodes if node.master is master] or [master]))
+        if self._world.clients.is_reading:  # A step can have stopped the clients since the write.
+            self.read_from(self._rng.choice([node for node in self._world.nodes if node.master is master] or [master]))
 
     def read_from(self, node: Node) -> None:
         """Read the item from any node, as a second client."""
