@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.gossip.nodes import Node
+from cluster.gossip.nodes import Condition, Node
 from cluster.gossip.wire.messages import MessageType
-from tests.gossip.failure_detection.extensions.test_crashes import FAIL, NODE_TIMEOUT_MS, Cluster
+from tests.gossip.failure_detection.extensions.test_crashes import CRASH_TIMEOUT_MS, FAIL, NODE_TIMEOUT_MS, Cluster
 from tests.support.engines import receivers
 
 DETECTION_MS = 900
@@ -25,6 +25,18 @@ class Containers(Cluster):
         self.crash(*nodes, **signs)
         self.run(100)
         self.refuses = False
+
+    def close_own_links(self, *nodes: Node) -> None:
+        """Let the transport close the outbound links. Nothing answers the new ones."""
+        self.run(200)
+        self.refuses = False
+        for node in nodes:
+            self.bench.do(self.bench.engine.link_closed(node.link, self.bench.now_ms, by_me=True))
+        self.dead += nodes
+
+    def hang_up(self, *nodes: Node) -> None:
+        for node in nodes:
+            self.bench.do(self.bench.engine.link_closed(node.inbound_link, self.bench.now_ms, in_order=True))
 
     def assert_waits_for_the_node_timeout(self) -> None:
         assert self.until(lambda: self.a.is_suspected, 2 * NODE_TIMEOUT_MS) > NODE_TIMEOUT_MS - 2 * DETECTION_MS
@@ -119,3 +131,39 @@ def test_master_that_loses_all_links_and_cannot_reconnect_stops_serving_before_p
     cluster.refuses = is_refused
     cluster.kill(*cluster.others, is_in_sync=False)
     assert cluster.until(lambda: cluster.bench.state.health is FAIL, NODE_TIMEOUT_MS) < DETECTION_MS - 300
+
+
+@pytest.mark.parametrize("is_refused", [True, False])
+def test_link_closed_by_the_transport_causes_early_pfail_only_after_a_refusal(is_refused: bool) -> None:
+    cluster = Containers()
+    cluster.close_own_links(cluster.a)
+    cluster.hang_up(cluster.a)
+    cluster.bench.hear(cluster.replicas[1], MessageType.PONG, condition=Condition.WAS_IN_SYNC)
+    cluster.bench.do(cluster.bench.engine.link_failed(cluster.a.link, "", cluster.bench.now_ms, is_refused=is_refused))
+    cluster.run(2 * DETECTION_MS)
+    assert cluster.a.is_suspected is is_refused
+
+
+def test_master_stops_serving_if_its_transport_closed_the_links_and_it_cannot_reconnect() -> None:
+    cluster = Containers()
+    cluster.close_own_links(cluster.a, cluster.b)
+    cluster.hang_up(cluster.a, cluster.b)
+    assert cluster.until(lambda: cluster.bench.state.health is FAIL, NODE_TIMEOUT_MS) == CRASH_TIMEOUT_MS
+
+
+@pytest.mark.parametrize("handshake", ["waits for a busy peer", "is tried again", "fails"])
+def test_handshake_keeps_a_master_serving_only_if_it_lasts_until_the_crash_timeout(handshake: str) -> None:
+    cluster = Containers()
+    cluster.close_own_links(cluster.a, cluster.b)
+    link = cluster.a.link
+    link.is_accepted = True
+    cluster.hang_up(cluster.a, cluster.b)
+    cluster.run(100)
+
+    link.is_redialing = handshake == "is tried again"
+    if handshake == "fails":
+        cluster.bench.do(cluster.bench.engine.link_failed(link, "Connection reset", cluster.bench.now_ms))
+
+    is_busy = handshake == "waits for a busy peer"
+    cluster.run(5000 if is_busy else CRASH_TIMEOUT_MS - 100)
+    assert (cluster.bench.state.health is FAIL) is not is_busy
