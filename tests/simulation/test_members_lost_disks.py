@@ -9,7 +9,7 @@ from cluster.gossip.extensions.causes import CLUSTER_STOPPER
 from cluster.node.metrics.own import _add_shard
 from cluster.node.metrics.page import Page
 from cluster.simulation.machines.cli import contact
-from cluster.simulation.machines.node import DIR, PLAIN_PORT, PORT
+from cluster.simulation.machines.node import DIR, NODES_CONF, PLAIN_PORT, PORT
 from cluster.simulation.script import perform
 from cluster.simulation.steps.members import move
 from tests.support.simulated_members import (
@@ -54,6 +54,28 @@ def test_fix_gives_up_the_keys_of_a_lost_disk_and_lets_its_replacement_join() ->
     world.cli.call("rebalance", contact(first), "--use-empty-masters")
 
     assert node.state.myself.slot_count > 5000
+
+
+@pytest.mark.slow
+def test_doctor_advises_forget_before_fix_if_an_old_nodes_conf_gives_an_open_slot_to_a_replaced_master() -> None:
+    """``fix`` refuses while a node lists the replaced master as an owner."""
+    world = formed(3, 0)
+    first, node, _ = world.nodes
+    old_nodes_conf, slot = first.disk.read(NODES_CONF), min(slot for slot in world.slots if node.serves(slot))
+    lose_disks(node)
+    await_reason(node, "fix --fix-with-unreachable-masters")
+    world.run(3000)
+    world.cli.call("fix", contact(first), "--fix-with-unreachable-masters", "--yes")
+    world.converge(5000)
+    assert first.serves(slot)
+    perform(world, f"writes on; wait 300; writes off; stop {first}")
+    first.disk.write(NODES_CONF, old_nodes_conf)
+    perform(world, f"start {first}; wait 3000")
+    assert first.state.importing
+
+    perform(world, "take-advice")
+
+    assert first.serves(slot)
 
 
 @pytest.mark.slow
