@@ -16,7 +16,7 @@ from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.operator import advice, membership
 from cluster.simulation.operator.backups import Restore
 from cluster.simulation.operator.canary_keys import owner_of
-from cluster.simulation.operator.job import master_of
+from cluster.simulation.operator.job import forget_removed_nodes, master_of
 from cluster.simulation.operator.loading import content_of, may_vanish
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World
@@ -99,6 +99,7 @@ def recover_and_return(world: World, nodes: list[Node], pause_ms: int) -> None:
     else:
         world.away.remove(fullest)
         advice.take_advice(world, [])
+        forget_removed_nodes(world)  # The returned member was down while the others were removed.
 
 
 # Bring back erased keys ----------------------------------------------------------------------------------------------
