@@ -116,12 +116,20 @@ class CrashDetection(Rule):
             world.fail(f"{reporter} considers {suspect} crashed, although it has been gone for only {gone_ms} ms")
 
     def _network_imitates_crash(self, reporter: Node, suspect: Node) -> bool:
-        is_rejected = suspect in self._gone_since_ms and (reporter.ip, suspect.ip) in self.world.network.rejected
-        if is_rejected or self._has_lacked_proxy(suspect) or self._has_lacked_proxy(reporter):
+        is_rejected = (reporter.ip, suspect.ip) in self.world.network.rejected
+        if is_rejected and (suspect in self._gone_since_ms or self._has_closed_link_to_replica(suspect)):
+            return True
+        if self._has_lacked_proxy(suspect) or self._has_lacked_proxy(reporter):
             return True
         has_closed = suspect in self._gone_since_ms or not self._without_proxy_ms.keys().isdisjoint((reporter, suspect))
         cut_ms = max(self._cut_ms.get(pair, 0) for pair in ((reporter.ip, suspect.ip), (suspect.ip, reporter.ip)))
         return has_closed and cut_ms > max(self.world.now_ms - UNANSWERED_MS, 0)
+
+    def _has_closed_link_to_replica(self, master: Node) -> bool:
+        """Return whether a replica has seen its master close their link, as a running one does after CLUSTER FORGET."""
+        replicas = (node for node in self.world.nodes if node.is_ready and node.in_cluster and node.master is master)
+        records = (replica.state.myself.master for replica in replicas)
+        return any(record is not None and record.has_closed_in_order for record in records)
 
     def _has_lacked_proxy(self, node: Node) -> bool:
         """Return whether the node has been without its proxy at any time within the crash timeout."""
