@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.simulation.script import perform
+from cluster.simulation.world import World
 from tests.support.simulated_clusters import TIMEOUT_MS, given_cluster, replica_of, write_for_a_while
 
 pytestmark = pytest.mark.slow
@@ -37,3 +38,23 @@ def test_a_replica_that_missed_the_last_epoch_of_its_master_is_elected(seed: int
     world.run_until(lambda: successor.serves(0), 4 * TIMEOUT_MS)
 
     assert successor.state.myself.config_epoch > master.state.myself.config_epoch
+
+
+@pytest.mark.parametrize(
+    "failover",
+    [
+        "partition node0; expect node3 serving 9000; wait 2000; repair-network",
+        "freeze node0; expect node3 serving 9000; wait 2000; thaw node0",
+        "send node3 CLUSTER FAILOVER FORCE; expect node3 serving 3000",
+    ],
+    ids=["partition", "stall", "forced"],
+)
+def test_a_master_that_has_forgotten_its_successor_does_not_serve_until_the_ban_ends(failover: str) -> None:
+    world = World(0, 0)
+    perform(world, "set cluster-node-timeout 3000; set failover-behavior default; cluster 2 1 1")
+    perform(world, f"send node0 CLUSTER FORGET id:node3; {failover}; expect node0 not-serving 1500")
+    former = world.nodes[0]
+
+    world.run_until(lambda: former.serves(0) or not former.is_master, 65_000)
+
+    assert former.master is world.nodes[3]

@@ -14,6 +14,7 @@ from tests.support.engines import (
     TIMEOUT_MS,
     EngineHarness,
     logged,
+    node_id,
     of_kind,
     receivers,
     third,
@@ -127,6 +128,28 @@ def test_rejoin_delay_is_the_node_timeout_clamped_between_500_and_5000_ms(node_t
     bench.engine.on_settings_changed(bench.now_ms + delay_ms)
     bench.engine.before_sleep(bench.now_ms + delay_ms)
     assert bench.state.health is OK
+
+
+@pytest.mark.parametrize(
+    ("reporters", "epoch", "slots", "health"),
+    [(2, 9, third(0), FAIL), (1, 9, third(0), OK), (2, 1, third(0), OK), (2, 9, third(1), OK)],
+    ids=["majority", "one-master", "old-epoch", "other-slots"],
+)
+def test_master_stops_serving_while_a_majority_reports_an_unknown_successor(
+    reporters: int, epoch: int, slots: range, health: ClusterHealth
+) -> None:
+    bench, a, b = three_masters()
+    bench.be_ok()
+    update = Update(node_id("s"), epoch, slots_to_bitmap(slots))
+
+    for _ in range(8):
+        for sender in (a, b)[:reporters]:
+            bench.hear(sender, MessageType.UPDATE, update)
+        bench.ticks(TIMEOUT_MS // 2, answering=[a, b])
+        assert bench.state.health is health
+
+    bench.ticks(3 * TIMEOUT_MS, answering=[a, b])
+    assert bench.state.health is OK, "the masters no longer report that node"
 
 
 def test_cluster_state_of_a_new_replica_is_ok_without_the_writable_delay() -> None:

@@ -593,7 +593,7 @@ def test_update_without_a_greater_config_epoch_is_ignored(epoch: int) -> None:
     assert owners(bench, 5) == [bench.myself]
 
 
-def test_an_update_from_or_about_an_unknown_node_is_ignored() -> None:
+def test_an_update_from_or_about_an_unknown_node_moves_no_slot() -> None:
     bench = EngineHarness(slots=[5], epoch=1)
     a = bench.peer("a", epoch=2)
     bitmap = slots_to_bitmap([5])

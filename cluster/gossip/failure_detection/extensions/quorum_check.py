@@ -35,7 +35,8 @@ LATE_TICK_MS_MIN: Final = 300
 """Ticks are 100 ms apart. If one comes so long after the last, this process was blocked."""
 
 
-def _last_answer_ms(node: Node) -> int:
+def last_answer_ms(node: Node) -> int:
+    """Return the time of the last answer of ``node``, on either connection."""
     return max(node.answered_ms, node.reverse_answered_ms)
 
 
@@ -48,7 +49,7 @@ def has_quorum(ctx: Context, voters: Sequence[Node]) -> bool:
     """Return False from the moment that the quorum check fails until a majority has answered again."""
     clock = ctx.state.health_clock
     if clock.unanswered_since_ms and ctx.state.myself in voters:
-        heard = sum(node.is_myself or _last_answer_ms(node) >= clock.unanswered_since_ms for node in voters)
+        heard = sum(node.is_myself or last_answer_ms(node) >= clock.unanswered_since_ms for node in voters)
         if heard <= len(voters) // 2:
             return False
     clock.unanswered_since_ms = 0
@@ -80,14 +81,14 @@ class QuorumCheck:
         self._ask_early()
         head_start_ms = timeout_ms // HEAD_START_SHARE
         longest_ms = timeout_ms // 2 - min(head_start_ms, TICKS_MS)
-        majority_ms = sorted([_last_answer_ms(node) for node in self._ring])[-self._needed]
+        majority_ms = sorted([last_answer_ms(node) for node in self._ring])[-self._needed]
         all_due_ms = majority_ms + longest_ms if majority_ms else 0
         if ctx.now_ms < all_due_ms - head_start_ms:
             self.next_tick_ms = all_due_ms - head_start_ms
             return
         self.next_tick_ms = all_due_ms
         for node in self._witnesses() if ctx.now_ms < all_due_ms else self._ring:
-            if ctx.age_ms(_last_answer_ms(node)) >= longest_ms - 2 * head_start_ms:
+            if ctx.age_ms(last_answer_ms(node)) >= longest_ms - 2 * head_start_ms:
                 ping_unless_pending(ctx, node)
                 if ctx.now_ms >= all_due_ms:
                     reverse_pings.send_if_overdue(ctx, node)
@@ -154,8 +155,8 @@ class QuorumCheck:
         # Only answers arrive on the outbound link. Input on the other one also arrives in a one-way partition.
         if not node.ping_sent_ms or self.ctx.has_unread_input(node.link):
             return self.ctx.now_ms
-        if self._asked_ms.get(node, 0) <= _last_answer_ms(node):
-            self._asked_ms[node] = max(node.ping_sent_ms, _last_answer_ms(node))
+        if self._asked_ms.get(node, 0) <= last_answer_ms(node):
+            self._asked_ms[node] = max(node.ping_sent_ms, last_answer_ms(node))
         busy_ms = 0 if node.link is None else min(node.link.drained_ms, node.data_received_ms)
         # After health.demand_evidence, this master does not serve, and has pinged all masters again.
         return max(self._asked_ms[node], busy_ms, self.ctx.state.health_clock.evidence_since_ms)
