@@ -132,8 +132,8 @@ def test_rejoin_delay_is_the_node_timeout_clamped_between_500_and_5000_ms(node_t
 
 @pytest.mark.parametrize(
     ("reporters", "epoch", "slots", "health"),
-    [(2, 9, third(0), FAIL), (1, 9, third(0), OK), (2, 1, third(0), OK), (2, 9, third(1), OK)],
-    ids=["majority", "one-master", "old-epoch", "other-slots"],
+    [(2, 9, third(0), FAIL), (1, 9, third(0), OK), (2, 1, third(0), OK), (2, 9, third(0)[1:], OK)],
+    ids=["majority", "one-master", "old-epoch", "some-slots"],
 )
 def test_master_stops_serving_while_a_majority_reports_an_unknown_successor(
     reporters: int, epoch: int, slots: range, health: ClusterHealth
@@ -150,6 +150,18 @@ def test_master_stops_serving_while_a_majority_reports_an_unknown_successor(
 
     bench.ticks(3 * TIMEOUT_MS, answering=[a, b])
     assert bench.state.health is OK, "the masters no longer report that node"
+
+
+def test_the_only_other_master_cannot_stop_a_master_by_reporting_an_unknown_successor() -> None:
+    """It may have missed the FORGET of a dead master, and would repeat its report forever."""
+    bench = EngineHarness(slots=[*third(0), *third(2)], epoch=1)
+    a = bench.peer("a", slots=third(1), epoch=2)
+    bench.be_ok()
+
+    bench.hear(a, MessageType.UPDATE, Update(node_id("s"), 9, slots_to_bitmap([*third(0), *third(2)])))
+    bench.ticks(100, answering=[a])
+
+    assert bench.state.health is OK
 
 
 def test_cluster_state_of_a_new_replica_is_ok_without_the_writable_delay() -> None:
