@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import shutil
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -15,7 +16,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.membership.hand_over_differences import Pair, _lost_indexes
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import person_at
-from tests.support.loading import tool
+from tests.support.loading import saved, tool
 from tests.support.replication import Start, follow, in_sync
 from tests.support.servers import Server, eventually
 
@@ -92,6 +93,21 @@ def test_an_import_reports_the_indexes_that_its_user_may_not_list(start: Start) 
         with pytest.raises(Refused, match="were skipped"):
             tool("import", target.address, "--from", source.address, "--copy", out=(out := io.StringIO()))
         assert "may not list all search indexes" in out.getvalue()
+
+
+@pytest.mark.parametrize("job", ["import", "restore"])
+def test_indexes_arrive_together_with_keys_of_another_database(start: Start, job: str, tmp_path: Path) -> None:
+    source, target = start("ours"), start("ours")
+    define(source)
+    source.call("COPY", "d:1", "other", "DB", 3)
+
+    if job == "import":
+        tool("import", target.address, "--from", source.address, "--all-databases")
+    else:
+        tool("restore", target.address, saved(source, tmp_path / "one.rdb"), "--replace", "--yes")
+
+    eventually(lambda: count(target) == 1)
+    assert b"db3:keys=1" in target.call("INFO", "keyspace")
 
 
 def test_a_hand_over_without_the_list_of_indexes_needs_two_nodes_that_can_search(start: Start) -> None:

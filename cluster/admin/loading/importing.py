@@ -228,7 +228,7 @@ class _Import:
         except ReplyError as error:
             self._console.left_out("index", "*", f"{error.address} answers: {error.reason}")
         else:
-            for name, reason in create_indexes(target.context, target.link(target.masters[0]), indexes):
+            for name, reason in create_indexes(target.context, target.link(target.masters[0], 0), indexes):
                 self._console.left_out("index", name, reason)
 
     def _conclude(self, layout: object) -> None:
