@@ -145,6 +145,8 @@ class NewestData(Rule):
         theirs, loaded = checker.files[replica].versions, checker.files[master].versions
         if role.synced_with is None or not role.has_complete_data:
             return False
+        if not checker.roles.are_of_one_shard(role.synced_with[0], master):
+            return False  # It has changed shards, and has only the items that its former master was importing.
         has_later_write = any(not item.has_had(item.value_on(master), theirs.get(item, 0)) for item in items)
         if not master.key_count:
             return has_later_write
