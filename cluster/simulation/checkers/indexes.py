@@ -110,8 +110,10 @@ class Indexes(Rule):
         nodes = self.world.present
         self._settle(_indexes_of(nodes[0]))
         has_shards = sum(node.is_master for node in nodes) > 1
+        # A new replica refuses queries for a moment when it learns that its shard is durable.
+        ready = [node for node in nodes if node.is_durable or not node.master.is_durable]
         for name in _indexes_of(nodes[0]):
-            for node in nodes[-1:] if has_shards else nodes:  # With several shards, any node asks all masters.
+            for node in ready[-1:] if has_shards else ready:  # With several shards, any node asks all masters.
                 self._check_queries(node, name)
             for node in nodes:
                 self._check_keys(node, name)
