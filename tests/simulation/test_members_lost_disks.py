@@ -111,6 +111,21 @@ def test_the_operator_sends_one_takeover_after_most_masters_have_lost_their_disk
     assert sum(node.has_logged("Taking over the master") for node in world.nodes) == 1
 
 
+@pytest.mark.slow
+def test_a_lost_disk_while_a_master_enables_durable_writes_needs_a_takeover_by_its_replica() -> None:
+    world = formed(6, 1)
+    master, replica = world.shard_of(world.nodes[0])
+    data = data_of(replica)
+    master.command("CONFIG", "SET", "durable-writes", "yes")
+    world.when(lambda: master.has_logged("this master is enabling durable writes"), 500, master.kill)
+    perform(world, f"wait 500; erase {master}; start {master}; wait 3000")
+    assert b"durable_position:none" in replica.command("CLUSTER", "INFO")
+
+    perform(world, "take-advice; expect nodes in-shard-with-slots")
+
+    assert data_of(master) == data_of(replica) == data
+
+
 @pytest.mark.ci
 def test_a_master_without_replica_and_persistence_takes_its_slots_again_and_its_former_self_keeps_its_keys() -> None:
     world = formed(3, 0, appendonly=False, save="")
