@@ -44,10 +44,11 @@ def test_a_replica_that_missed_the_last_epoch_of_its_master_is_elected(seed: int
     "failover",
     [
         "partition node0; expect node3 serving 9000; wait 2000; repair-network",
+        "partition node0; expect node3 serving 9000; wait 2000; repair-network; cut node0 node2",
         "freeze node0; expect node3 serving 9000; wait 2000; thaw node0",
         "send node3 CLUSTER FAILOVER FORCE; expect node3 serving 3000",
     ],
-    ids=["partition", "stall", "forced"],
+    ids=["partition", "one-peer-reachable", "stall", "forced"],
 )
 def test_a_master_that_has_forgotten_its_successor_does_not_serve_until_the_ban_ends(failover: str) -> None:
     world = World(0, 0)
