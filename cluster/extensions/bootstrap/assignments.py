@@ -138,14 +138,17 @@ def _own_rows(view: DiscoveryView) -> dict[str, Row]:
 def _require_no_other_replacement(view: DiscoveryView, source: NodeInfo, mine: Row) -> None:
     """Wait while another replacement node may have become this shard's master, since the shard would split in two."""
     own_rows, lost = _own_rows(view), {*view.gone, *view.replacements(source.rows)}
+    # If any member knows a node that has answered as empty, that answer is outdated.
+    members = view.members()
+    for entry, node_id in view.empty_nodes((mine,)).items():
+        if any(member.knows(node_id) for member in members):
+            raise MustWait(f"waiting for {entry} to report its shard, which may be this node's")
     for row in source.rows:
-        node_info = view.node_infos.get(row.node_id)
-        has_just_joined = node_info is not None and node_info.stage is Stage.EMPTY
         # If the shard has had slots, their new master has a made-up id for it in this table.
         may_have_my_slots = not mine.slots and bool(row.slots) and row.shard_id == row.node_id[::-1]
         can_tell = row.entry in view.contacts and row.node_id not in lost
-        if has_just_joined or (may_have_my_slots and can_tell and row.node_id not in own_rows):
-            raise MustWait(f"waiting for {row.entry or row.node_id} to report its shard, which may be this node's")
+        if may_have_my_slots and can_tell and row.node_id not in own_rows:
+            raise MustWait(f"waiting for {row.entry} to report its shard, which may be this node's")
     # The source can have the epoch of a new master before it has that master's row, role or slots.
     masters = {(row.node_id, bool(row.slots)) for row in source.rows if row.is_master}
     for row in own_rows.values():

@@ -197,6 +197,15 @@ def test_a_replacement_waits_until_the_table_shows_the_new_master_of_its_shard(s
         place_of(source, first, at="a")
 
 
+@pytest.mark.parametrize("slots", [0, 1])
+def test_a_replacement_waits_if_another_member_knows_a_node_that_has_answered_as_empty(slots: int) -> None:
+    source = member("x", (LOST_REPLICA, silent(master("b", slots)), *OTHER_SHARDS), epoch=2)
+    informed = member("y", (master("n", is_master=False), *OTHER_SHARDS), epoch=1, gone=ids("b"))
+
+    with pytest.raises(MustWait, match="b:1 to report its shard"):
+        place_of(source, informed, empty("n", at="b"), at="a")
+
+
 def test_only_a_replacement_that_would_be_a_master_without_slots_waits_for_the_names_of_shards() -> None:
     for former in (master("a", 1), replica("a", "x")):
         assert place_of(member("x", (silent(former), *OTHER_SHARDS)), at="a", away="y").stage is Stage.JOINING
@@ -204,7 +213,8 @@ def test_only_a_replacement_that_would_be_a_master_without_slots_waits_for_the_n
 
 
 def test_a_replacement_names_a_node_without_an_entry_by_its_id() -> None:
-    source = member("x", (LOST_REPLICA, master("n", entry=""), master("x", 2)))
+    source = member("x", (LOST_REPLICA, master("x", 2)))
+    first = member("n", [master("n", entry="", shard_id=LOST_REPLICA.shard_id)], knows="x")
 
-    with pytest.raises(MustWait, match=f"waiting for {node_id('n')} to report its shard"):
-        place_of(source, empty("n"), at="a")
+    with pytest.raises(MustWait, match=f"waiting for the cluster to know {node_id('n')} as"):
+        place_of(source, first, at="a")
