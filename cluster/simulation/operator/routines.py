@@ -69,13 +69,19 @@ class Shutdown(Job):
         for node in running if self.cli.status != 1 else ():
             node.try_command("CLIENT", "UNPAUSE")  # The write pause left by a killed CLI would last for 30 seconds.
         self._accept_zone_balancing()
+        started_ms = world.now_ms
         for node in world.rng.sample(world.present, len(world.present)):
             node.start_when_down()
             world.run(world.rng.choice((0, 100)))
         if not self.may_meet_fault:
+            world.run_until(lambda: not any(node.is_loading for node in world.present))
+            # As in Redis, a master does not answer the bus while it loads, so a slow one is replaced.
+            is_slow = any(node.disk.load_ms for node in world.present)
+            is_late = is_slow and world.now_ms - started_ms >= int(world.settings["cluster_node_timeout"])
             world.converge()
             self._accept_zone_balancing()
-            self._require_roles()
+            if not is_late:
+                self._require_roles()
 
     def _accept_zone_balancing(self) -> None:
         """Expect the new roles of a shard that has failed over to balance the zones, before the stop or after it."""
