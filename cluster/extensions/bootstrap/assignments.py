@@ -138,10 +138,11 @@ def _own_rows(view: DiscoveryView) -> dict[str, Row]:
 def _require_no_other_replacement(view: DiscoveryView, source: NodeInfo, mine: Row) -> None:
     """Wait while another replacement node may have become this shard's master, since the shard would split in two."""
     own_rows, lost = _own_rows(view), {*view.gone, *view.replacements(source.rows)}
-    # If any member knows a node that has answered as empty, that answer is outdated.
+    # The answer of an empty node is outdated if a member knows that node, or has heard that its predecessor is gone.
     members = view.members()
+    replaced = {row.entry for row in source.rows if row.node_id in view.gone and row.shard_id == mine.shard_id}
     for entry, node_id in view.empty_nodes((mine,)).items():
-        if any(member.knows(node_id) for member in members):
+        if entry in replaced or any(member.knows(node_id) for member in members):
             raise MustWait(f"waiting for {entry} to report its shard, which may be this node's")
     for row in source.rows:
         # If the shard has had slots, their new master has a made-up id for it in this table.

@@ -197,10 +197,16 @@ def test_a_replacement_waits_until_the_table_shows_the_new_master_of_its_shard(s
         place_of(source, first, at="a")
 
 
-@pytest.mark.parametrize("slots", [0, 1])
-def test_a_replacement_waits_if_another_member_knows_a_node_that_has_answered_as_empty(slots: int) -> None:
-    source = member("x", (LOST_REPLICA, silent(master("b", slots)), *OTHER_SHARDS), epoch=2)
-    informed = member("y", (master("n", is_master=False), *OTHER_SHARDS), epoch=1, gone=ids("b"))
+@pytest.mark.parametrize(
+    ("lost", "known"),
+    [
+        pytest.param([], [master("n", is_master=False)], id="a member knows the node"),
+        pytest.param([silent(master("b", 1))], [], id="a member knows that its predecessor is gone"),
+    ],
+)
+def test_a_replacement_waits_while_the_answer_of_an_empty_node_is_outdated(lost: list[Row], known: list[Row]) -> None:
+    source = member("x", (LOST_REPLICA, *lost, *OTHER_SHARDS), epoch=2)
+    informed = member("y", (*known, *OTHER_SHARDS), epoch=1, gone=ids("b"))
 
     with pytest.raises(MustWait, match="b:1 to report its shard"):
         place_of(source, informed, empty("n", at="b"), at="a")
