@@ -74,22 +74,33 @@ class Shutdown(Job):
             node.start_when_down()
             world.run(world.rng.choice((0, 100)))
         if not self.may_meet_fault:
-            world.run_until(lambda: not any(node.is_loading for node in world.present))
-            # As in Redis, a master does not answer the bus while it loads, so a slow one is replaced.
-            is_slow = any(node.disk.load_ms for node in world.present)
-            is_late = is_slow and world.now_ms - started_ms >= int(world.settings["cluster_node_timeout"])
+            late = self._late_masters(started_ms)
             world.converge()
             self._accept_zone_balancing()
-            if not is_late:
-                self._require_roles()
+            for former in late:
+                self._accept_successor(former.master)
+            self._require_roles()
+
+    def _late_masters(self, started_ms: int) -> list[Node]:
+        """Return the masters that still load after the node timeout. As in Redis, they do not answer the bus."""
+        world = self.world
+        masters = [node for node, (master, _) in self._roles.items() if master is node]
+        end_ms = started_ms + int(world.settings["cluster_node_timeout"])
+        while any(node.is_loading for node in masters) and world.now_ms < end_ms:
+            world.run(_POLL_MS)
+        return [node for node in masters if node.is_loading and node.disk.load_ms]
+
+    def _accept_successor(self, successor: Node) -> None:
+        former, _ = self._roles[successor]
+        _, slot_count = self._roles[former]
+        self._roles |= {node: (successor, 0) for node, (master, _) in self._roles.items() if master is former}
+        self._roles[successor] = successor, slot_count
 
     def _accept_zone_balancing(self) -> None:
         """Expect the new roles of a shard that has failed over to balance the zones, before the stop or after it."""
         for successor, at_ms in self.world.checker.roles.balanced_ms.items():
             if at_ms >= self._began_ms and successor in self._roles and successor.state.myself.is_master:
-                former, _ = self._roles[successor]
-                self._roles |= {node: (successor, 0) for node, (master, _) in self._roles.items() if master is former}
-                self._roles[successor] = successor, successor.state.myself.slot_count
+                self._accept_successor(successor)
 
     def _require_roles(self) -> None:
         """Require the roles from before the run. As at any time, a spare replica may migrate to an orphaned master."""
