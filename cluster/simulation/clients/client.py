@@ -17,6 +17,7 @@ from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.system.host import UNIX_OFFSET_MS
 from cluster.simulation.system.network import RETRANSMIT_MS, Endpoint
 from cluster.simulation.tables.workloads import Workload
+from cluster.slots.hashing import SLOT_COUNT
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World
@@ -290,7 +291,11 @@ def _has_abandoned_requests(proxy: Node) -> bool:
 def _is_refusal(node: Node, error: str) -> bool:
     """Return whether an error says that the request has had no effect, and whether this node may give it."""
     if error.startswith("ERR The plain port needs one shard"):  # Only a node that joins or has left may say so.
-        return not node.in_cluster or not (node.state.myself.master or node.state.myself).slot_count
+        if not node.in_cluster:
+            return True
+        slot_count = (node.state.myself.master or node.state.myself).slot_count
+        # After CLUSTER RESET and a power cut, a node can start with some keys again, and claims their slots.
+        return not slot_count or (len(node.state.nodes) == 1 and slot_count < SLOT_COUNT)
     if error.startswith(("ERR WAIT cannot", "ERR WAITAOF cannot")):  # The node has lost its role since the write.
         return not node.is_master
     return error.startswith("ERR Function not found") or bool(REFUSALS.intersection(error.split()))
