@@ -118,7 +118,8 @@ def report_obstacles(
 
     def is_unconnected(pair: tuple[ClusterNode, ClusterNode]) -> bool:
         try:
-            return not is_connected(*pair)
+            # A failover may have promoted the replica since the pairs were read.
+            return not is_connected(*pair) and read_info(pair[0].link, "replication").get("role") != "master"
         except NodeError:
             return False
 

@@ -133,6 +133,7 @@ FORGOTTEN = OBSTACLES["masterauth is not set"]
     ),
     succeeds("only the master lacks masterauth", "check A", FORGOTTEN, on("D", settings={"masterauth": "secret"})),
     fails("unknown cause", "check A", unsynced("D"), says="D cannot sync from A: it is not connected", waits_s=3),
+    succeeds("promoted meanwhile", "check A", unsynced("D"), after_s(1, on("D", info={"role": "master"})), waits_s=1),
     succeeds(
         "replica connects in time",
         "check A",
