@@ -489,12 +489,13 @@ def test_a_takeover_is_advised_for_a_durable_shard_whose_master_is_gone_unless_i
     assert any("TAKEOVER" in finding.advice for finding in findings) is not has_successor
 
 
-def test_a_listed_node_that_looks_for_its_place_names_the_cause_and_is_not_sent_to_fix() -> None:
+@pytest.mark.parametrize("state", ["empty", "occupied"])
+def test_a_listed_node_that_looks_for_its_place_names_the_cause_and_is_not_sent_to_fix(state: str) -> None:
     cluster = ModelCluster()
     cluster.add("10.0.0.1", 7000)
     (alone,) = facts_of(cluster)
 
-    (finding,) = examine([with_info(alone, "cluster_members_state:empty", "cluster_members_waits:waiting for b")])
+    (finding,) = examine([with_info(alone, f"cluster_members_state:{state}", "cluster_members_waits:waiting for b")])
 
     assert finding.text.endswith("has not joined a cluster yet: waiting for b") and finding.advice != "fix"
 
