@@ -20,13 +20,17 @@ from cluster.store.replication.server_view import ReplicaSession
 from cluster.store.replication.state import FailoverState
 
 
-def take_over(replication: Replication, session: ReplicaSession, replid: str, now_ms: int) -> list[Effect]:
+def take_over(replication: Replication, session: ReplicaSession, replid: str, offset: int, now_ms: int) -> list[Effect]:
     """Become master at the request of this server's master. Raises CommandError if that would lose data.
 
     Like ``unset_master``, this needs a caller that has executed what the master has sent.
     """
     state = replication.state
     if not state.is_replica:
+        # A Sentinel may have promoted this server first, with all of the sender's writes. After Redis's refusal, the
+        # sender would be a second master, and lose the writes that it accepts until its demotion.
+        if replid.lower() == state.replid2 and 0 < offset <= state.second_repl_offset:
+            return []
         raise CommandError(b"ERR PSYNC FAILOVER can't be sent to a master.")
     if replid.lower() != state.replid.lower():
         raise CommandError(b"ERR PSYNC FAILOVER replid must match my replid.")
