@@ -205,7 +205,9 @@ class Replies(Rule):
 
     def expect(self, item: Item, values: list[Value]) -> None:
         """Expect only these values, because an operator replaces the item. Its client must be idle."""
-        self._records[item] = ItemHistory(Branch(list(values)))
+        # A replaced master keeps its own value, unless the command has reached it.
+        divergent = {node: Branch(branch.values + values) for node, branch in self._records[item].divergent.items()}
+        self._records[item] = ItemHistory(Branch(list(values)), divergent)
         for value in values:
             item.note(value)
 
