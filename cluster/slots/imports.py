@@ -86,23 +86,23 @@ class Import(Job):
             self._record(entry._replace(phase=Phase.SUCCESS))
             self.state = State.CONFIRMING
         elif entry.phase in (Phase.IMPORTING, Phase.DISCARDED) and entry.slots & ctx.owners.mine():
-            self._spare_own_slots()
+            self._spare_own_slots(_NEW_MASTER)
         elif entry.phase is Phase.IMPORTING:
             self._discard(_NEW_MASTER)
         else:
             self.state = _STATE_OF_PHASE.get(entry.phase, State.DENYING)
 
-    def _spare_own_slots(self) -> None:
-        """End an import whose slots this shard already owns, and keep their keys, which may be the only copy.
+    def _spare_own_slots(self, cause: str) -> None:
+        """End an import, but keep the keys of the slots that this shard already owns, which may be the only copy.
 
         The entry is from an old snapshot, or a master that does not know the ledger has led the shard meanwhile. A
         source that still has the keys sends RESUME, and then gets the slots back.
         """
         if others := self.entry.slots & ~self._ctx.owners.mine():
             self.entry = self.entry._replace(slots=others)
-            self._discard(_NEW_MASTER)
+            self._discard(cause)
         else:
-            self._record(self.entry._replace(phase=Phase.FAILED, message=_NEW_MASTER))
+            self._record(self.entry._replace(phase=Phase.FAILED, message=cause))
             self._log("has ended. This shard has the slots, but may lack some of their keys.", is_warning=True)
             self.state = State.DENYING
 
@@ -221,13 +221,13 @@ class Import(Job):
         if not self.entry.slots & ~self._ctx.owners.mine():
             self._enter(State.CLAIMED)
         elif self.failure:
-            self._discard(self.failure)
+            self._spare_own_slots(self.failure)
         elif self._is_granted or self._inference.has_former_master_taken():
             self._claim_late()
         elif self._inference.is_source_down():
             self._entered()
         elif self._inference.has_source_kept(self._age_ms()):
-            self._discard("The source has kept the slots")
+            self._spare_own_slots("The source has kept the slots")
         elif self._inference.has_source_given(self._age_ms()):
             self._claim()
 

@@ -196,3 +196,12 @@ def test_restarted_migration_target_does_not_block_imported_slots_whose_keys_it_
     bench.engine.follow(Entry(NAME, False, Phase.SUCCESS, SLOTS, PEER, 0))
     bench.run()
     assert not bench.engine.restriction.closed
+
+
+def test_target_restarted_from_an_old_snapshot_keeps_the_imported_keys_if_one_slot_has_moved_on() -> None:
+    bench = Harness(0b0100, Phase.COMPLETE)
+    bench.run()
+
+    bench.run(DOUBT_MS + 1)
+
+    assert (bench.phase, bench.owners.own, bench.engine.restriction.obsolete) == (Phase.DISCARDED, 0b0100, 0b1000)
