@@ -382,20 +382,22 @@ def test_a_failover_waits_for_a_target_that_does_not_greet(kind: Kind, start: St
     connection.close()
 
 
-@pytest.mark.parametrize("is_complete", [True, False], ids=["all-writes", "one-missing"])
-def test_psync_failover_is_accepted_by_a_promoted_replica_only_if_it_has_all_writes(
-    start: Start, is_complete: bool
-) -> None:
+@pytest.mark.parametrize("gap", ["", "lag", "failed-command"])
+def test_psync_failover_is_accepted_by_a_promoted_replica_only_if_it_has_all_writes(start: Start, gap: str) -> None:
     """After a refusal, the sender of PSYNC becomes a master again."""
-    master, replica = start("ours"), start("ours")
+    master, replica = start("ours"), start("ours", replica_read_only="no")
     follow(replica, master)
+    if gap == "failed-command":
+        replica.call("RPUSH", "n", "x")
+        master.call("INCR", "n")
+        eventually(lambda: replication(replica).get("replica_failed_command") == "incr")
     replica.call("REPLICAOF", "NO", "ONE")
     info = replication(replica)
-    offset = int(info["second_repl_offset"]) + (not is_complete)
+    offset = int(info["second_repl_offset"]) + (gap == "lag")
 
     with replica.raw() as connection:
         connection.send("PSYNC", info["master_replid2"], offset, "FAILOVER")
-        assert connection.recv().startswith(b"+CONTINUE" if is_complete else b"-ERR PSYNC FAILOVER can't be sent")
+        assert connection.recv().startswith(b"-ERR PSYNC FAILOVER can't be sent" if gap else b"+CONTINUE")
 
 
 def test_a_file_for_synchronisation_goes_when_it_is_not_needed(kind: Kind, start: Start) -> None:
