@@ -494,6 +494,7 @@ def test_a_listed_node_that_looks_for_its_place_names_the_cause_and_is_not_sent_
     cluster = ModelCluster()
     cluster.add("10.0.0.1", 7000)
     (alone,) = facts_of(cluster)
+    alone.node.slots |= {1} if state == "occupied" else set()
 
     (finding,) = examine([with_info(alone, f"cluster_members_state:{state}", "cluster_members_waits:waiting for b")])
 
