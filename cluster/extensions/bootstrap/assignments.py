@@ -123,9 +123,16 @@ def newest_table(view: DiscoveryView) -> NodeInfo:
         if not set(node_info.known) & set(source.known):
             raise MustWait(f"{node_info.entry} and {source.entry} are in different clusters")
     # The first pings of a new master lack the id of its shard, so a table may have a made-up one. Its own row is right.
-    announced = {node_id[::-1]: row.shard_id for node_id, row in _own_rows(view).items()}
-    rows = (row._replace(shard_id=announced.get(row.shard_id, row.shard_id)) for row in source.rows)
-    return source._replace(rows=tuple(rows))
+    own_rows = _own_rows(view)
+
+    def corrected(row: Row) -> Row:
+        # A shard keeps the id of its founder, who may be in another shard now. So only its own master can correct it.
+        master = own_rows.get(row.master_id or row.node_id)
+        if master is not None and master.is_master and row.shard_id == master.node_id[::-1]:
+            return row._replace(shard_id=master.shard_id)
+        return row
+
+    return source._replace(rows=tuple(map(corrected, source.rows)))
 
 
 def _own_rows(view: DiscoveryView) -> dict[str, Row]:

@@ -7,7 +7,13 @@ from typing import Any
 
 import pytest
 
-from cluster.extensions.bootstrap.assignments import Assignment, find_assignment, found, require_fit_founders
+from cluster.extensions.bootstrap.assignments import (
+    Assignment,
+    find_assignment,
+    found,
+    newest_table,
+    require_fit_founders,
+)
 from cluster.extensions.bootstrap.node_info import NodeInfo, Row, Stage
 from cluster.extensions.bootstrap.waiting import MustWait
 from tests.extensions.bootstrap.harness import ME, empty, ids, master, member, replica, silent, view_of
@@ -210,6 +216,13 @@ def test_a_replacement_waits_while_the_answer_of_an_empty_node_is_outdated(lost:
 
     with pytest.raises(MustWait, match="b:1 to report its shard"):
         place_of(source, informed, empty("n", at="b"), at="a")
+
+
+@pytest.mark.parametrize("moved", [replica("n", "y"), master("n", 8, shard_id=node_id("c"))], ids=["replica", "master"])
+def test_a_shard_keeps_its_id_when_its_founder_has_moved_to_another_shard(moved: Row) -> None:
+    rows = (master("x", 2, shard_id=node_id("n")[::-1]), master("y", 4), moved)
+
+    assert newest_table(view_of(empty(ME), member("n", rows))).rows == rows
 
 
 def test_only_a_replacement_that_would_be_a_master_without_slots_waits_for_the_names_of_shards() -> None:
