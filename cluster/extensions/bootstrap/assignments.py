@@ -123,14 +123,13 @@ def newest_table(view: DiscoveryView) -> NodeInfo:
         if not set(node_info.known) & set(source.known):
             raise MustWait(f"{node_info.entry} and {source.entry} are in different clusters")
     # The first pings of a new master lack the id of its shard, so a table may have a made-up one. Its own row is right.
-    own_rows = _own_rows(view)
+    shards = {node_id: row.shard_id for node_id, row in _own_rows(view).items()}
 
     def corrected(row: Row) -> Row:
-        # A shard keeps the id of its founder, who may be in another shard now. So only its own master can correct it.
-        master = own_rows.get(row.master_id or row.node_id)
-        if master is not None and master.is_master and row.shard_id == master.node_id[::-1]:
-            return row._replace(shard_id=master.shard_id)
-        return row
+        # A real id also derives from a node, which may be in another shard now. So the row's master must agree.
+        announced = shards.get(row.shard_id[::-1])
+        is_made_up = announced == shards.get(row.master_id or row.node_id)
+        return row._replace(shard_id=announced) if announced and is_made_up else row
 
     return source._replace(rows=tuple(map(corrected, source.rows)))
 

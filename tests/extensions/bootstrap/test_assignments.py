@@ -225,6 +225,16 @@ def test_a_shard_keeps_its_id_when_its_founder_has_moved_to_another_shard(moved:
     assert newest_table(view_of(empty(ME), member("n", rows))).rows == rows
 
 
+@pytest.mark.parametrize("seen", ["n", "r"], ids=["former master", "successor"])
+def test_a_made_up_shard_id_is_corrected_after_a_failover_in_that_shard(seen: str) -> None:
+    real = node_id("b")
+    source = member("x", (master(seen, 1, shard_id=node_id("n")[::-1]), *OTHER_SHARDS), epoch=2)
+    former = member("n", [replica("n", "r")._replace(shard_id=real)], knows="x")
+    successor = member("r", [master("r", 1, shard_id=real)], knows="x")
+
+    assert newest_table(view_of(empty(ME), source, former, successor)).rows[0].shard_id == real
+
+
 def test_only_a_replacement_that_would_be_a_master_without_slots_waits_for_the_names_of_shards() -> None:
     for former in (master("a", 1), replica("a", "x")):
         assert place_of(member("x", (silent(former), *OTHER_SHARDS)), at="a", away="y").stage is Stage.JOINING
