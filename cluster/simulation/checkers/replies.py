@@ -117,7 +117,7 @@ class Replies(Rule):
                 )
             self.lost[window.name] += 1
         self._confirm(item, node, value)
-        if value is None and node.server.pauses.holds_writes() and type(kept := item.value_on(node)) is Expiring:
+        if value is None and type(kept := item.value_on(node)) is Expiring:
             branch.values.append(kept)  # A paused master deletes nothing, and its successor's clock may be behind.
         self._report_commit(item, node, value, sent_ms)
 
