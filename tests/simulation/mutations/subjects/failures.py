@@ -23,7 +23,7 @@ MUTATIONS = [
     Mutation(
         "minority-serves",
         "cluster/gossip/failure_detection/health.py",
-        "    in_majority = has_quorum(ctx, voters) and len(voters) - unreachable >= state.quorum",
+        "    in_majority = has_quorum(ctx, voters) and len(voters) - missing >= state.quorum",
         "    in_majority = True",
         "a master without a majority goes on accepting writes",
         "switch-failure",

@@ -31,7 +31,7 @@ MUTATIONS = [
     Mutation(
         "replacement-trusts-made-up-shard",
         "cluster/extensions/bootstrap/assignments.py",
-        "    return source._replace(rows=tuple(rows))",
+        "    return source._replace(rows=tuple(map(corrected, source.rows)))",
         "    return source",
         "the second replacement node of a shard becomes a master without slots",
         "members-lost-shard",
