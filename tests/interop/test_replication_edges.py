@@ -382,16 +382,21 @@ def test_a_failover_waits_for_a_target_that_does_not_greet(kind: Kind, start: St
     connection.close()
 
 
-@pytest.mark.parametrize("gap", ["", "lag", "failed-command"])
+@pytest.mark.parametrize("gap", ["", "lag", "failed-command", "failed-command-and-restart"])
 def test_psync_failover_is_accepted_by_a_promoted_replica_only_if_it_has_all_writes(start: Start, gap: str) -> None:
     """After a refusal, the sender of PSYNC becomes a master again."""
     master, replica = start("ours"), start("ours", replica_read_only="no")
     follow(replica, master)
-    if gap == "failed-command":
+    if gap.startswith("failed-command"):
         replica.call("RPUSH", "n", "x")
         master.call("INCR", "n")
         eventually(lambda: replication(replica).get("replica_failed_command") == "incr")
-    replica.call("REPLICAOF", "NO", "ONE")
+    if gap.endswith("restart"):
+        replica.call("SAVE")
+        replica.kill9()
+        replica.start()
+    else:
+        replica.call("REPLICAOF", "NO", "ONE")
     info = replication(replica)
     offset = int(info["second_repl_offset"]) + (gap == "lag")
 

@@ -30,7 +30,8 @@ def take_over(replication: Replication, session: ReplicaSession, replid: str, of
         # A Sentinel may have promoted this server first, with all of the sender's writes. After Redis's refusal, the
         # sender would be a second master, and lose the writes that it accepts until its demotion.
         spans = [span for span in state.ancestors if span.replid == state.replid2 == replid.lower()]
-        if any(0 < offset <= span.offset + 1 for span in spans):  # A span ends before a command that has failed.
+        # A span ends before a command that has failed, unless this server has restarted as a master since.
+        if state.has_synchronised and any(0 < offset <= span.offset + 1 for span in spans):
             return []
         raise CommandError(b"ERR PSYNC FAILOVER can't be sent to a master.")
     if replid.lower() != state.replid.lower():
