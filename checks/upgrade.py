@@ -30,8 +30,8 @@ from tests.support.waiting import eventually
 from tests.support.wire import Argument
 from tests.support.writers import ContinuousWriter, RedirectingClient
 
-LAST_RELEASE: Final = "b49dc046"
-"""The commit of version 0.8."""
+LAST_RELEASE: Final = "40f31686"
+"""The commit of version 0.9."""
 PASSWORD: Final = "upgrade-secret"
 SHARDS: Final = 3
 MOVED_SLOTS: Final = 500

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os as _os
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
 """The version of Hashslot. The packaging, INFO, the log and both programs read it here."""
 REDIS_VERSION = "7.0.15"
 """The version of Redis whose behaviour this server reproduces. Clients, logs and files name it as the version."""

@@ -1,4 +1,4 @@
-# Publishes a tag such as v0.9.0. CONTRIBUTING.md lists the settings that it needs.
+# Publishes a tag such as v0.10.0. CONTRIBUTING.md lists the settings that it needs.
 # A run by hand is a dry run, which builds and checks everything, and publishes nothing.
 # This workflow passes actionlint, but has not yet run on GitHub.
 name: Publish

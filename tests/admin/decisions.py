@@ -42,7 +42,7 @@ K0, K1, K2, K3 = b"{06S}", b"{Qi}", b"{5L5}", b"{4Iu}"
 ANY = "..."
 """In place of ``sends``, if other rows have the same commands."""
 NOPERM, BUSY = ErrorReply("NOPERM no permissions"), ErrorReply("BUSY Redis is busy running a script.")
-HASHSLOT = {"redis_version": "7.0.15", "hashslot_version": "0.8.0"}
+HASHSLOT = {"redis_version": "7.0.15", "hashslot_version": "0.9.0"}
 VALKEY = {"redis_version": "7.2.4", "valkey_version": "9.0.0"}
 
 _READING = re.compile(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-OLDEST_PEER: Final = (0, 8)
+OLDEST_PEER: Final = (0, 9)
 """The oldest release of Hashslot that runs together with this one, because clusters upgrade one release at a time."""
 
 
