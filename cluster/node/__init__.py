@@ -8,7 +8,7 @@ Start at server.py. ``Server`` holds all components of a node. Components and ha
 * Requests: clients/ (sockets), execution/ (checks and dispatch), tls/, plain/ (the port for standalone clients).
 * Engine adapters: cluster_mode.py, bootstrap.py, replication/, migration/, durable/, sharing/, sentinel/.
 * Requests to other nodes, as for cluster-wide search: peer_requests.py.
-* Data: persistence/, memory/, erase_guard/ (safety snapshots), provenance/ (restarts and restores).
+* Data: persistence/, memory/, data_set/ (its start, replacement and safety snapshots).
 * Operations: config/, process/, monitoring/, metrics/.
 * DEBUG FAULT: faults/.
 

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import Configuration, Node
-from tests.node.erase_guard.harness import Scene
+from tests.node.data_set.safety.harness import Scene
 from tests.support.examples import examples
 from tests.support.wire import encode
 

@@ -9,7 +9,7 @@ from cluster.simulation.machines.node import DIR, PORT, Configuration, Node
 from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from cluster.store.recovery.safety_snapshots import State
-from tests.node.erase_guard.harness import kept_by, keys_in
+from tests.node.data_set.safety.harness import kept_by, keys_in
 
 pytestmark = pytest.mark.slow
 

@@ -2,7 +2,7 @@
 
 Suppose that replica B has replaced master A, and that an operator then puts a backup into A's directory. A cannot tell
 whether the operator knows of B's writes since its promotion, so A normally syncs from B and keeps the backup in a file.
-If the restore is declared (node/provenance/own_files.py) and has keys of this shard, A does not replicate. It requests
+If the restore is declared and has keys of this shard, A does not replicate. It requests
 votes, as after CLUSTER FAILOVER FORCE, and the other nodes of the shard then resync from it.
 """
 

@@ -1,7 +1,7 @@
 """Safety snapshots as the node and ``redis-cluster-cli`` know them: their names, and their lines in INFO persistence.
 
 A node keeps keys in such a file before it erases them, unless another node is known to have them
-(cluster/node/erase_guard/).
+(cluster/node/data_set/safety/).
 
 ``lost-writes-<time>-<port>.rdb`` is an ordinary snapshot. ``lost-writes-<time>-<port>.aof`` is a directory with an
 append-only file and its manifest. Servers can share a directory, so the names have the port.

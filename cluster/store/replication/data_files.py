@@ -11,7 +11,7 @@ from cluster.store.replication.history import Order, ReplicationHistory, compare
 
 
 class Provenance(enum.Enum):
-    """How the loaded files relate to those that the node has left (node/provenance/own_files.py)."""
+    """How the loaded files relate to those that the node has left (node/data_set/records/own_files.py)."""
 
     OWN = enum.auto()
     ROLLED_BACK = enum.auto()

@@ -1,6 +1,6 @@
 """Saves a replica's data before a master that has restarted without it erases it, outside cluster mode.
 
-Normally master A refills from its replica B before it serves (node/replication/refill.py). If B was absent then, A has
+Normally master A refills from its replica B before it serves (refill.py). If B was absent then, A has
 started empty. B says in its handshake that it has keys, and A refuses a replica whose keys did not come from this
 process. B asks again, and now knows that the full sync drops writes, so it writes a safety snapshot even without
 persistence. After REPLICAOF it is not refused, because that master was chosen deliberately.
@@ -8,7 +8,7 @@ persistence. After REPLICAOF it is not refused, because that master was chosen d
 A master whose clients have deleted all keys has lost nothing (DataFiles.were_emptied_after).
 
 A server of Hashslot 0.8 takes no part in a refill. So a monitored replica also offers to take over, and the master then
-refuses it until the Sentinels have promoted it (node/provenance/sentinels.py).
+refuses it until the Sentinels have promoted it (node/data_set/records/sentinels.py).
 """
 
 from __future__ import annotations

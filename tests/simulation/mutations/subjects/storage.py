@@ -8,12 +8,12 @@ _SHUTDOWN = "cluster/node/process/shutdown.py"
 _AOF = "cluster/store/persistence/aof.py"
 _REWRITE = "cluster/store/persistence/aof_rewrite.py"
 _SNAPSHOT = "cluster/store/persistence/snapshot.py"
-_ALARM_TESTS = "tests/node/erase_guard/test_alarms.py"
+_ALARM_TESTS = "tests/node/data_set/safety/test_alarms.py"
 
 MUTATIONS = [
     Mutation(
         "dropped-writes-only-warn",
-        "cluster/node/erase_guard/guard.py",
+        "cluster/node/data_set/safety/guard.py",
         "is_proven = evidence.weight is Weight.LOSS",
         "is_proven = False",
         "rolled-back values raise no alarm",
@@ -21,7 +21,7 @@ MUTATIONS = [
     ),
     Mutation(
         "missing-keys-raise-alarm",
-        "cluster/node/erase_guard/files.py",
+        "cluster/node/data_set/safety/files.py",
         "State.MISSING if is_proven else",
         "State.MISSING if is_proven or file.missing else",
         "keys that clients have deleted raise an alarm",
@@ -29,7 +29,7 @@ MUTATIONS = [
     ),
     Mutation(
         "alarm-ends-with-its-file",
-        "cluster/node/erase_guard/files.py",
+        "cluster/node/data_set/safety/files.py",
         "if file.needs_acknowledgement:",
         "if False:",
         "a full disk ends an alarm",
@@ -37,7 +37,7 @@ MUTATIONS = [
     ),
     Mutation(
         "running-save-counts-twice",
-        "cluster/node/erase_guard/disk_reserve.py",
+        "cluster/node/data_set/safety/disk_reserve.py",
         "max(next_bytes - written, 0)",
         "next_bytes",
         "a save deletes a safety snapshot that fits",

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.node.erase_guard import directory
-from cluster.node.erase_guard.directory import MARGIN_BYTES, remove_data
+from cluster.node.data_set.safety import directory
+from cluster.node.data_set.safety.directory import MARGIN_BYTES, remove_data
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
-from tests.node.erase_guard.harness import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names
+from tests.node.data_set.safety.harness import FILES, FULL_SYNC, SLOT, Scene, kept_by, keys_in, logged, names
 
 both_files = pytest.mark.parametrize("files", FILES)
 

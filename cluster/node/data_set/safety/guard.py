@@ -25,13 +25,13 @@ from cluster.base import clock
 from cluster.base.errors import reason_of
 from cluster.base.files.atomic_files import Replacement, sync_directory
 from cluster.base.machine import MACHINE
-from cluster.node.erase_guard import directory
-from cluster.node.erase_guard.disk_reserve import DiskReserve
-from cluster.node.erase_guard.evidence import Evidence, Weight
-from cluster.node.erase_guard.files import SafetySnapshots
-from cluster.node.erase_guard.former_master import FormerMaster
-from cluster.node.erase_guard.writing import Writing
-from cluster.node.provenance.file_digests import aof_paths
+from cluster.node.data_set.evidence import Evidence, Weight
+from cluster.node.data_set.records.file_digests import aof_paths
+from cluster.node.data_set.safety import directory
+from cluster.node.data_set.safety.disk_reserve import DiskReserve
+from cluster.node.data_set.safety.files import SafetySnapshots
+from cluster.node.data_set.safety.former_master import FormerMaster
+from cluster.node.data_set.safety.writing import Writing
 from cluster.store.persistence.aof_manifest import manifest_name
 from cluster.store.persistence.snapshot import write_snapshot
 from cluster.store.recovery import lost_writes_file

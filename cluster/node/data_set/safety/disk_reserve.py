@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.base import clock
 from cluster.base.machine import MACHINE
-from cluster.node.erase_guard.directory import Room, size_of
+from cluster.node.data_set.safety.directory import Room, size_of
 from cluster.store.persistence.aof_base_writer import temporary_names
 from cluster.store.persistence.child import ChildKind
 from cluster.store.persistence.snapshot import temp_file_name

@@ -12,8 +12,8 @@ import attrs
 import pytest
 
 from cluster.base.native.listpack_entries import encode_listpack
-from cluster.node.provenance import ignored_files
-from cluster.node.provenance.ignored_files import (
+from cluster.node.data_set.records import ignored_files
+from cluster.node.data_set.records.ignored_files import (
     Directory,
     FileInfo,
     Match,

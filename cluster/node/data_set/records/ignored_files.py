@@ -25,7 +25,7 @@ import attrs
 from cluster.base import clock
 from cluster.base.errors import ConfigError, RdbError, reason_of
 from cluster.base.machine import MACHINE
-from cluster.node.provenance.file_digests import aof_paths, aof_sidecar_base, content_digest
+from cluster.node.data_set.records.file_digests import aof_paths, aof_sidecar_base, content_digest
 from cluster.store.keyspace.digest import EMPTY_DIGEST
 from cluster.store.keyspace.keyspace import Keyspace
 from cluster.store.keyspace.values import mix_value

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.node.erase_guard import disk_reserve
-from cluster.node.erase_guard.directory import MARGIN_BYTES
-from cluster.node.erase_guard.evidence import Evidence
-from cluster.node.erase_guard.full_sync import evidence_of_histories
+from cluster.node.data_set.evidence import Evidence
+from cluster.node.data_set.full_sync import evidence_of_histories
+from cluster.node.data_set.safety import disk_reserve
+from cluster.node.data_set.safety.directory import MARGIN_BYTES
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR
 from cluster.store.persistence.aof_base_writer import temporary_names
 from cluster.store.persistence.snapshot import temp_file_name
 from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from cluster.store.replication.history import ReplicationHistory, Span
-from tests.node.erase_guard.harness import FULL_SYNC, Scene, kept_by, logged
-from tests.node.erase_guard.test_guard import both_files, claim_slot, only_file, return_from_older_volume
+from tests.node.data_set.safety.harness import FULL_SYNC, Scene, kept_by, logged
+from tests.node.data_set.safety.test_guard import both_files, claim_slot, only_file, return_from_older_volume
 
 OLD, NEW, OTHER = "a" * 40, "b" * 40, "c" * 40
 

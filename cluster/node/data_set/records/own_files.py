@@ -26,9 +26,9 @@ import attrs
 from cluster.base.files.atomic_files import remove_quietly, sync_directory
 from cluster.base.machine import MACHINE
 from cluster.gossip.state import Backup
-from cluster.node.provenance.file_digests import NO_CONTENT, aof_paths, content_digest
-from cluster.node.provenance.history_tracker import history_of_snapshot
-from cluster.node.provenance.ignored_files import Source
+from cluster.node.data_set.records.file_digests import NO_CONTENT, aof_paths, content_digest
+from cluster.node.data_set.records.history_tracker import history_of_snapshot
+from cluster.node.data_set.records.ignored_files import Source
 from cluster.store.persistence.aof_adapter import AofState
 from cluster.store.persistence.snapshot import SAVE_FIELD
 from cluster.store.persistence.snapshot_head import read_head

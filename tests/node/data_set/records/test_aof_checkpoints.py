@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from cluster.node.provenance.aof_checkpoints import (
+from cluster.node.data_set.records.aof_checkpoints import (
     CHECKPOINTS_MAX,
     Checkpoint,
     add_checkpoint,

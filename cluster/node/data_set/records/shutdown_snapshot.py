@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.base.files.atomic_files import remove_quietly
 from cluster.base.machine import MACHINE
 from cluster.gossip.extensions.causes import CLUSTER_STOPPER
-from cluster.node.provenance.file_digests import content_digest
+from cluster.node.data_set.records.file_digests import content_digest
 from cluster.store.recovery import sidecars
 from cluster.store.replication.replica import ReplicaState
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster.base import clock
-from cluster.node.erase_guard.evidence import Evidence
+from cluster.node.data_set.evidence import Evidence
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

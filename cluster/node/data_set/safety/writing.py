@@ -11,7 +11,7 @@ import trio
 from cluster.base import clock
 from cluster.base.errors import reason_of
 from cluster.base.files.atomic_files import Replacement
-from cluster.node.erase_guard.directory import PART
+from cluster.node.data_set.safety.directory import PART
 from cluster.store.persistence.child import ChildKind, ChildReporter, ParentGone, fork_child
 from cluster.store.persistence.snapshot import SyncingFile, write_snapshot
 

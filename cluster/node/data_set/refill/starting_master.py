@@ -1,6 +1,6 @@
 """``server.data.refill``: a starting master asks its replicas what they have, and loads the data of one that has more.
 
-store/replication/refill.py decides, refill_download.py loads, and refill_source.py answers on the replica. All of it
+store/replication/refill.py decides, download.py loads, and source.py answers on the replica. All of it
 precedes the load of the node's own files, so no client has seen or changed the data that is given up.
 
 A standalone master without a list of its replicas learns of them only because they call. They redial so often that
@@ -22,9 +22,9 @@ from cluster.base.errors import RdbError, reason_of
 from cluster.base.net.hosts import parse_member
 from cluster.base.resp.info_text import parse_info, safe_item
 from cluster.base.settings import encode_text
-from cluster.node.provenance.known_replicas import KnownReplicas
+from cluster.node.data_set.records.known_replicas import KnownReplicas
+from cluster.node.data_set.refill.download import download
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.node.replication.refill_download import download
 from cluster.store.replication.data_files import DataFiles, Provenance
 from cluster.store.replication.link import PING_WITH_DATA
 from cluster.store.replication.refill import Address, Report, Search, Verdict, parse_report

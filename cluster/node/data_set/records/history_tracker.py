@@ -27,8 +27,13 @@ from typing import TYPE_CHECKING, Final
 from cluster.base.files.atomic_files import sync_directory
 from cluster.base.machine import MACHINE
 from cluster.gossip.nodes import ClusterHealth
-from cluster.node.provenance.aof_checkpoints import Checkpoint, add_checkpoint, bounds_after_loss, parse_checkpoints
-from cluster.node.provenance.file_digests import aof_paths, aof_sidecar_base
+from cluster.node.data_set.records.aof_checkpoints import (
+    Checkpoint,
+    add_checkpoint,
+    bounds_after_loss,
+    parse_checkpoints,
+)
+from cluster.node.data_set.records.file_digests import aof_paths, aof_sidecar_base
 from cluster.store.persistence.aof_adapter import AofState
 from cluster.store.persistence.snapshot import HISTORY_FIELD
 from cluster.store.recovery import sidecars

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster.node.erase_guard.evidence import Evidence
-from cluster.node.provenance.history_tracker import history_of_snapshot
+from cluster.node.data_set.evidence import Evidence
+from cluster.node.data_set.records.history_tracker import history_of_snapshot
+from cluster.node.data_set.refill.source import offers_data
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.node.replication.refill_source import offers_data
 from cluster.store.persistence.snapshot import HISTORY_FIELD, MISSED_DATA_FIELD, SAVED_POSITION_FIELD
 from cluster.store.persistence.snapshot_head import SnapshotHead, parse_head
 from cluster.store.recovery.safety_snapshots import Reason
@@ -24,7 +24,7 @@ from cluster.store.replication.history import ReplicationHistory, Span, contains
 from cluster.store.replication.lost_writes import deleted_names
 
 if TYPE_CHECKING:
-    from cluster.node.erase_guard.writing import Writing
+    from cluster.node.data_set.safety.writing import Writing
     from cluster.node.replication.lost_writes import LostWrites
     from cluster.node.server import Server
 

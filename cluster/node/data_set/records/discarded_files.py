@@ -1,6 +1,6 @@
 """Keeps the files that a node has started from, when another node's data replaces theirs.
 
-Files that may be a backup raise an alarm, unless the new data turns out to be the same (erase_guard/files.py). The
+Files that may be a backup raise an alarm, unless the new data turns out to be the same (safety/files.py). The
 files of a master that has crashed become a quiet safety snapshot. A replica's own files need none here: the erase guard
 saves their data if the new master lacks any of it.
 """

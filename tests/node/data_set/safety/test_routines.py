@@ -8,7 +8,7 @@ from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR, PORT
 from cluster.store.recovery import sidecars
 from cluster.store.recovery.safety_snapshots import State
-from tests.node.erase_guard.harness import FILES, FULL_SYNC, SLOT, Scene, logged
+from tests.node.data_set.safety.harness import FILES, FULL_SYNC, SLOT, Scene, logged
 from tests.support.simulated import replicate
 
 pytestmark = pytest.mark.slow

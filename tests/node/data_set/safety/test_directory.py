@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.node.erase_guard.directory import (
+from cluster.node.data_set.safety.directory import (
     MARGIN_BYTES,
     QUIET_AGE_S_MAX,
     QUIET_FILES_MAX,
@@ -17,7 +17,7 @@ from cluster.node.erase_guard.directory import (
     next_to_delete,
     remove,
 )
-from cluster.node.erase_guard.disk_reserve import next_file_bytes
+from cluster.node.data_set.safety.disk_reserve import next_file_bytes
 from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 
 NOW_S = 1_800_000_000

@@ -21,7 +21,7 @@ from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from cluster.store.recovery.safety_snapshots import State
 from tests.extensions.durability import test_spared_members, test_takeover_slots
-from tests.node.erase_guard.harness import LIMIT_MS, SLOT, Scene, kept_by
+from tests.node.data_set.safety.harness import LIMIT_MS, SLOT, Scene, kept_by
 from tests.support.simulated import accepts_queries
 
 pytestmark = pytest.mark.slow
