@@ -36,6 +36,7 @@ from cluster.store.persistence.snapshot import AOF_FIELD, LEDGER_FIELD, SAVED_PO
 from cluster.store.persistence.snapshot_head import SnapshotHead, read_head
 from cluster.store.recovery import sidecars
 from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot
+from cluster.store.recovery.start_plan import Source
 from cluster.store.replication.data_files import Provenance
 
 if TYPE_CHECKING:
@@ -49,15 +50,6 @@ _AFTER: Final = "after"
 """The state in a stamp if the AOF gets no more writes, and the data continues or has replaced its data."""
 _UNCONFIGURED: Final = "unconfigured"
 """The note's ``aof_digest`` while a node writes the AOF although it has started with ``appendonly no``."""
-
-
-class Source(enum.Enum):
-    """The file that a start loads."""
-
-    SNAPSHOT = enum.auto()
-    AOF = enum.auto()
-    SNAPSHOT_INTO_AOF = enum.auto()
-    """The AOF is on, but missing, empty or older. It begins anew with the data of the snapshot."""
 
 
 class Match(enum.Enum):
