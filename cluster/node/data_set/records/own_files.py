@@ -28,11 +28,11 @@ from cluster.base.machine import MACHINE
 from cluster.gossip.state import Backup
 from cluster.node.data_set.records.file_digests import NO_CONTENT, aof_paths, content_digest
 from cluster.node.data_set.records.history_tracker import history_of_snapshot
-from cluster.node.data_set.records.ignored_files import Source
 from cluster.store.persistence.aof_adapter import AofState
 from cluster.store.persistence.snapshot import SAVE_FIELD
 from cluster.store.persistence.snapshot_head import read_head
 from cluster.store.recovery import sidecars
+from cluster.store.recovery.start_plan import Source
 from cluster.store.replication.data_files import NO_FILES, DataFiles, Provenance
 from cluster.store.replication.history import ReplicationHistory, parse_span, with_ancestor
 

@@ -429,9 +429,9 @@ MUTATIONS = [
     ),
     Mutation(
         "swap-skips-empty-database",
-        "cluster/node/replication/snapshot_receiver.py",
-        "                ours.swap_contents(new)\n",
-        "                if len(new):\n                    ours.swap_contents(new)\n",
+        "cluster/node/data_set/owner.py",
+        "            ours.swap_contents(new)\n",
+        "            if len(new):\n                ours.swap_contents(new)\n",
         "a replica keeps a database that its master has emptied",
         "storage-files",
         10,
