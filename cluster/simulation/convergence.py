@@ -25,6 +25,8 @@ def why_machines_not_converged(world: World) -> str:
     for machine in machines:
         if not machine.is_ready or machine.is_stopped or machine.is_loading or machine.is_stopping:
             return f"{machine} does not run"
+        if machine.server.scripting.is_busy:
+            return f"{machine} runs a script"
     for machine in machines:
         if reasons := [reason for reason, applies in _problems_of(world, machine).items() if applies]:
             return f"{machine} {reasons[0]}"

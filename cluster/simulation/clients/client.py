@@ -29,6 +29,7 @@ REFUSALS: Final = frozenset(
         "TRYAGAIN",
         "CLUSTERDOWN",
         "LOADING",
+        "BUSY",
         "MISCONF",
         "NOREPLICAS",
         "READONLY",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
@@ -10,6 +11,8 @@ from cluster.simulation.steps.flow import Steps, Wait
 from cluster.simulation.world import WAIT_MS_MAX, World
 
 REPEAT_MS: Final = 1000
+_HOOK_MS: Final = 25
+_INSTRUCTIONS_PER_HOOK: Final = 100_000
 
 
 def for_each(action: Callable[..., object]) -> Callable[..., None]:
@@ -76,6 +79,26 @@ def read_files(world: World, _nodes: list[Node]) -> None:
         world.retire(node)
 
 
+def busy_script(node: Node, duration_ms: int) -> None:
+    """Run a script that writes nothing, and computes for so long.
+
+    Computation takes no virtual time, so the process sleeps whenever Lua's count hook calls it during this script.
+    """
+    if not node.is_ready or not node.is_awake:
+        return
+    scripting, process = node.server.scripting, node.process
+    interrupt = functools.partial(type(scripting).interrupt, scripting)
+
+    def interrupt_later() -> int | None:
+        process.sleep(_HOOK_MS / 1000)
+        return interrupt()
+
+    scripting.interrupt = interrupt_later  # type: ignore[method-assign]
+    script = f"for _ = 1, {duration_ms // _HOOK_MS * _INSTRUCTIONS_PER_HOOK} do end"
+    node.request([["EVAL_RO", script, 0]], lambda _replies: None)
+    process.run_now()
+
+
 def _start(node: Node) -> None:
     if node not in node.world.away:
         node.start_when_down()
@@ -113,6 +136,7 @@ STEPS: Final[Steps] = {
     "stop": stop,
     "freeze": freeze,
     "thaw": for_each(Node.resume),
+    "busy-script": for_each(busy_script),
     "leave": leave,
     "come-back": come_back,
     "read-files": read_files,

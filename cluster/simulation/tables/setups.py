@@ -10,6 +10,8 @@ from typing import Final
 
 from cluster.simulation.tables.row import Setup
 
+COMMON: Final = "set repl-timeout 7; set repl-ping-replica-period 3"
+"""As in Redis, a replica waits for that timeout if its master's machine becomes unresponsive during a full sync."""
 _ORDINARY: Final = "cluster shards ordinary votes"
 
 SHAPES: Final = {
@@ -108,6 +110,11 @@ OPTIONS: Final = {
     ),
 }
 """A seed draws each option with a chance of a quarter times its weight."""
+
+
+def default_shares(seed: int) -> tuple[bool, bool]:
+    """Return whether a seed keeps the default ``failover-behavior``, and whether it keeps the default persistence."""
+    return seed % 2 == 0, seed % 4 == 0
 
 
 def cluster_of(nodes: int, *, is_durable: bool) -> Setup:

@@ -1,0 +1,80 @@
+"""A master ``m`` saves, meets a fault of its disk, and restarts beside a replica ``r`` with its own faults."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.simulation.dense.dice import CRASH, WRITES, Dice
+
+_SHAPES: Final = (
+    *("servers 2",) * 6,
+    "servers 3",
+    "servers 3 chain",
+    "servers 2; watch 1 down-after-milliseconds=3000",
+    "set cluster-node-timeout 3000; cluster 2 1 1",
+    "cluster 2",
+)
+_OPTIONS: Final = (
+    "set repl-diskless-sync no",
+    "set repl-diskless-load swapdb|on-empty-db",
+    "set aof-use-rdb-preamble no",
+    "load-time 50",
+    "child-time 100",
+)
+_FAILED_CALL: Final = "fail-call m write|sync|rename error 0|0..2|0..6"
+_DISK_FAULTS: Final = (
+    _FAILED_CALL,
+    _FAILED_CALL,
+    f"{_FAILED_CALL}; {_FAILED_CALL}",
+    "crash-later m 0..25 power|process",
+    "crash-later m 0..25 power|process",
+    "fill-disk m 0|30|300",
+    "slow-disk m 10|100",
+)
+_REPLICA_FAULTS: Final = (
+    "cut m r",
+    "lock-out r",
+    "freeze r",
+    "busy-script r 200|700|2500",
+    f"{CRASH}|stop r",
+    f"{CRASH}|stop r; start r; until r ready|in-sync",
+    "new-history m; until r received|loading|in-sync 1200",
+)
+_EXIT: Final = "until m exit 1500; kill m"
+"""A service manager kills a server that refuses to stop, as one with a full disk does."""
+_ENDS: Final = (*(f"{CRASH} m",) * 6, f"{CRASH} m r", f"terminate m; {_EXIT}", f"send m SHUTDOWN NOSAVE|SAVE; {_EXIT}")
+_LOST_FILES: Final = ("erase m data", "tear-file m 1..200", "put-back m folder|data")
+_SECOND_FAULTS: Final = (
+    f"wait 0..30|0..150; {CRASH} m; start m",
+    f"wait 0..30; {CRASH} r; wait 0|300; start r",
+    "crash-later m 0..40 power|process; until m exit 300; start m",
+    "wait 0..30; reset-links m data",
+    "wait 0..30; terminate m; until m exit; start m",
+    # The replica returns only after the master has served without it.
+    f"partition r; until m serving 12000; {WRITES}",
+)
+
+
+def restarts(dice: Dice) -> Iterator[str]:
+    yield dice.settings(dice.one("hashslot", "hashslot", "hashslot", "redis"))
+    yield dice.maybe(0.4, *_OPTIONS)
+    yield dice.one(*_SHAPES)
+    yield dice.maybe(0.3, "strict-disk nodes", "page-size nodes 16|256")
+    yield dice.replica_quorum("shard0")
+    yield dice.clients()
+    for _ in range(3):
+        yield f"name master0 =m; name replica-of-m =r; {WRITES}"
+        yield "copy-folder m" * ("put-back" in (lost_files := dice.maybe(0.15, *_LOST_FILES)))
+        yield dice.maybe(0.1, f"send m CONFIG SET appendonly yes; set m appendonly yes; {WRITES}")
+        yield dice.maybe(0.6, *_DISK_FAULTS)
+        yield dice.maybe(0.6, f"{dice.save('m')}; until m child-end|no-child|no-child 200")
+        yield (replica_fault := dice.maybe(0.35, *_REPLICA_FAULTS))
+        yield dice.one("wait 0..5", WRITES, WRITES, f"wait 100..250; {WRITES}", f"wait 1000; {WRITES}")
+        yield dice.one(*_ENDS)
+        yield "repair-disk m"
+        yield lost_files
+        yield "wait 0..20|0..20|0..700; start m"
+        yield dice.maybe(0.3, *_SECOND_FAULTS)
+        yield "let-in r" * replica_fault.startswith("lock-out")
+        yield "heal"

@@ -1,0 +1,53 @@
+"""The dense generators write valid scripts, and CI runs a few of each. A failure names its seed, which this repeats:
+
+python -m cluster.simulation --scenario NAME --seed SEED
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from cluster.base.errors import CommandError
+from cluster.simulation.__main__ import parser, script_of
+from cluster.simulation.dense import GENERATORS
+from cluster.simulation.script import perform, run, validate
+from cluster.simulation.world import World
+
+OPTIONS = parser().parse_args([])
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("seed", [0, 1])
+@pytest.mark.parametrize("name", GENERATORS)
+def test_dense_script_passes_the_checker(name, seed):
+    assert run(script_of(name, seed, OPTIONS)).writes > 10
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", GENERATORS)
+def test_dense_scripts_are_valid_and_leave_no_choice_to_the_run(name):
+    for seed in range(60):
+        steps = script_of(name, seed, OPTIONS).steps
+
+        validate(steps)
+        assert not [step for step in steps if "|" in step or ".." in step]
+
+
+@pytest.mark.parametrize("name", GENERATORS)
+def test_default_failover_behavior_is_in_half_of_the_scripts_and_default_persistence_in_a_quarter(name):
+    scripts = [script_of(name, seed, OPTIONS).steps for seed in range(1000, 1008)]
+    by_default = [steps for steps in scripts if "set failover-behavior default" in steps]
+
+    assert len(by_default) == 4
+    assert sum("set appendonly no" in steps and "set save" not in " ".join(steps) for steps in by_default) >= 2
+
+
+def test_busy_script_makes_a_server_answer_busy_for_its_time():
+    world = World(0, busy_reply_threshold=30)
+    perform(world, "servers 1; busy-script node0 300; wait 200")
+
+    with pytest.raises(CommandError, match="BUSY"):
+        world.nodes[0].command("DBSIZE", wait_ms=50)
+    world.run(150)
+
+    assert world.nodes[0].command("DBSIZE") == 0
