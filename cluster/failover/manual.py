@@ -15,7 +15,7 @@ from cluster.gossip import outgoing
 from cluster.gossip.effects import LogLevel, PauseClients, UnpauseClients
 from cluster.gossip.engine_context import Context
 from cluster.gossip.extensions.causes import Trigger
-from cluster.gossip.nodes import Condition, Link, Node
+from cluster.gossip.nodes import Link, Node
 from cluster.gossip.state import ManualFailoverState, Todo
 from cluster.gossip.wire.messages import EMPTY, Header, Message, MessageFlags, MessageType
 
@@ -74,7 +74,6 @@ def on_header(ctx: Context, sender: Node, header: Header) -> None:
         return
     if MessageFlags.PAUSED in header.mflags:
         manual.master_offset = header.repl_offset
-        manual.can_start |= Condition.YIELDS in header.condition  # Such a master has no stream to wait for.
         ctx.todo(Todo.HANDLE_MANUAL_FAILOVER)
         ctx.log(
             LogLevel.WARNING,

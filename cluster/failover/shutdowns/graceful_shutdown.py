@@ -108,17 +108,13 @@ def on_handover_request(ctx: Context, master: Node) -> None:
 
     The master's ``failover-behavior`` or its operator has allowed the change, so this node's setting does not count.
     It asks the role gate again because the master's knowledge of this replica may be outdated.
-
-    A master of Hashslot 0.8 also asks if it has started without its data. A refusal would make it erase this replica.
     """
     myself = ctx.state.myself
     if master.is_stopping:
         change, cause, reason = Change.HANDOVER, Cause.GRACEFUL_SHUTDOWN, "is shutting down"
     else:
         change, cause, reason = Change.STEP_DOWN, Cause.STEPPED_DOWN, "cannot write to its disk"
-    if Condition.YIELDS in master.condition and not myself.is_stopping:
-        cause, reason = Cause.EMPTY_MASTER, "has started without its data"
-    elif successors.objection(ctx, change, myself, master, is_requested=True):
+    if successors.objection(ctx, change, myself, master, is_requested=True):
         return
     ctx.log(LogLevel.WARNING, f"Master {master.node_id} {reason} and wants me to replace it.")
     manual.start(ctx, Trigger(cause))

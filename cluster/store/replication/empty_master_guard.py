@@ -6,9 +6,6 @@ process. B asks again, and now knows that the full sync drops writes, so it writ
 persistence. After REPLICAOF it is not refused, because that master was chosen deliberately.
 
 A master whose clients have deleted all keys has lost nothing (DataFiles.were_emptied_after).
-
-A server of Hashslot 0.8 takes no part in a refill. So a monitored replica also offers to take over, and the master then
-refuses it until the Sentinels have promoted it (node/data_set/records/sentinels.py).
 """
 
 from __future__ import annotations
@@ -17,11 +14,10 @@ from typing import Final
 
 from cluster.base.errors import RESTARTED_EMPTY
 from cluster.base.settings import Settings
-from cluster.gossip.extensions.persistence_levels import my_persistence_level
 from cluster.store.replication.data_files import NO_FILES, DataFiles
 from cluster.store.replication.effects import Effect, Log
 from cluster.store.replication.history import ReplicationHistory
-from cluster.store.replication.replica import HAS_DATA, HISTORY_PREFIX, TAKES_OVER, Announcement
+from cluster.store.replication.replica import HAS_DATA, HISTORY_PREFIX, Announcement
 from cluster.store.replication.server_view import ServerView
 from cluster.store.replication.state import ReplicationState
 
@@ -79,8 +75,7 @@ class EmptyMasterGuard:
             return ()
         if not (settings.replica_priority and view.is_monitored()):
             return (HAS_DATA,)
-        offer = TAKES_OVER, b"persistence-level=%d" % my_persistence_level(settings)
-        return HAS_DATA, HISTORY_PREFIX + str(view.history()).encode(), *offer
+        return HAS_DATA, HISTORY_PREFIX + str(view.history()).encode()
 
     def refused(self, error: bytes, now_ms: int) -> bool:
         """Handle the master's error reply to PSYNC. Return True if this replica gives up its data, and asks again."""

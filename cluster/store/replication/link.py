@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import attrs
 
-from cluster.base.errors import YIELDING_MASTER
 from cluster.base.settings import encode_text
 from cluster.store.replication.effects import Log, LogLevel, Value
 from cluster.store.replication.state import NO_OFFSET, REPLICATION_ID_LENGTH, LinkState
@@ -27,7 +26,6 @@ REPLY_LINE_MAX_BYTES = 64 * 1024
 PING_WITH_DATA = b"Ping"
 """The spelling by which a starting master tells a replica that may refill it from a client."""
 EOF_MARK_BYTES = 40
-_YIELDS = b"-" + YIELDING_MASTER
 _FORMATS = (b"capa", b"any-family", b"capa", b"json", b"version", b"9.1.2")
 """Valkey sends expiring fields only to a replica of version 9. Redis refuses the option, which therefore comes last."""
 _ANONYMOUS_ARGUMENTS_MAX = 8
@@ -197,7 +195,7 @@ class MasterHandshake:
 
     def _ping_reply(self, line: bytes, actions: list[Action]) -> None:
         # Old versions use other texts to request a password. Such a server is a master too.
-        is_master = line.startswith((b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted", _YIELDS))
+        is_master = line.startswith((b"+", b"-NOAUTH", b"-NOPERM", b"-ERR operation not permitted"))
         is_master |= self.options.offers_data and line.startswith(b"-LOADING")
         if not is_master and not (self.options.follows_failing_disk and line.startswith(b"-MISCONF")):
             self._give_up(actions, f"Error reply to PING from master: '{_text(line)}'")
@@ -256,7 +254,7 @@ class MasterHandshake:
             known = len(named) == REPLICATION_ID_LENGTH and named.isalnum()
             self.state = LinkState.CONNECTED
             actions.append(ContinueStream(named.decode() if known else None))
-        elif line.startswith((b"-NOMASTERLINK", b"-LOADING", _YIELDS)):
+        elif line.startswith((b"-NOMASTERLINK", b"-LOADING")):
             self.refusal = line[1:]
             text = f"Master is currently unable to PSYNC but should be in the future: {_text(line)}"
             self._give_up(actions, text, "notice")

@@ -53,7 +53,6 @@ class Capability(enum.Flag):
 
 
 HAS_DATA = b"has-data"
-TAKES_OVER = b"takes-over"
 HISTORY_PREFIX = b"history="
 """Values of REPLCONF capa that only Hashslot nodes send. See empty_master_guard.py."""
 SKIPS_PUBLISH = b"skips-publish"
@@ -101,7 +100,6 @@ class Announcement:
     """True after REPLCONF version, which Valkey sends and Redis does not."""
     reads_any_family: bool = False
     """True after REPLCONF capa any-family, which only Hashslot nodes send."""
-    takes_over: bool = False
     has_data: bool = False
     skips_publish: bool = False
     history: ReplicationHistory = attrs.field(factory=ReplicationHistory)
@@ -134,7 +132,6 @@ class Announcement:
         elif name.startswith(HISTORY_PREFIX):
             self.history = parse_history(name.removeprefix(HISTORY_PREFIX).decode("latin-1"))
         self.has_data |= name == HAS_DATA
-        self.takes_over |= name == TAKES_OVER
         self.skips_publish |= name == SKIPS_PUBLISH
 
     @property

@@ -12,7 +12,7 @@ from cluster.failover.shutdowns.successor_search import ATTEMPT_MS, CATCH_UP_MS,
 from cluster.gossip.effects import PauseClients, Send
 from cluster.gossip.extensions import persistence_levels
 from cluster.gossip.links import close_link
-from cluster.gossip.nodes import Condition, Node, NodeFlags
+from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.wire.messages import EMPTY, MessageFlags, MessageType
 from cluster.store.replication.replica import Announcement, Replica, ReplicaState
 from tests.support.costs import counted_calls
@@ -291,16 +291,3 @@ def test_shutdown_of_the_whole_cluster_is_announced_on_inbound_and_outbound_link
 
     assert not sent(effects, MessageType.PING)
     assert {replica.link, replica.inbound_link} <= {link for send in of_kind(effects, Send) for link in send.links}
-
-
-@pytest.mark.parametrize("still_yields", [True, False])
-def test_replica_takes_over_from_an_empty_master_of_0_8_only_while_that_master_yields(still_yields: bool) -> None:
-    bench = EngineHarness(cluster_replica_no_failover=True, failover_behavior="")
-    master = bench.peer("a", slots=range(16384), epoch=1)
-    bench.replicate(master)
-    bench.data.is_link_up, bench.data.master_seen_ms, bench.data.offset = False, 0, 50
-
-    assert sent(bench.hear(master, MessageType.MFSTART, condition=Condition(4)), MessageType.MFSTART)
-    effects = bench.hear(master, MessageType.PING, mflags=MessageFlags.PAUSED, condition=Condition(4 * still_yields))
-
-    assert bool(sent(effects, MessageType.FAILOVER_AUTH_REQUEST)) is still_yields

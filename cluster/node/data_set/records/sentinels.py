@@ -4,9 +4,6 @@ Suppose that master A returns after the Sentinels have promoted B. They demote A
 clients write to A until then is lost. So A refuses writes if its start has found that a replica has become a master. It
 still answers PING, because Sentinels demote no server that is down.
 
-After its upgrade, A has no list of replicas, and one that runs Hashslot 0.8 neither calls in time nor delivers. If that
-replica has data which A has lost, and offers to take over, A *yields*: it also refuses PING, until the offers end.
-
 If A starts with a declared restore, it obeys their REPLICAOF, or the ``replicaof`` of its start script, but does not
 sync. It reports the best priority instead, and asks for a failover, which makes it the master again. It learns a
 Sentinel's port from its hello message, connects only to the host that has published the message, and sends no password.
@@ -19,12 +16,9 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from cluster.base import clock
-from cluster.base.errors import YIELDING_MASTER
 from cluster.node.replication.peer_commands import PeerConnection, Reply
 from cluster.sentinel import hello_message
-from cluster.store.replication.history import Order, compare
-from cluster.store.replication.replica import Announcement, peer_ip
+from cluster.store.replication.replica import peer_ip
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -33,11 +27,6 @@ POLL_S: Final = 0.25
 ANSWER_S: Final = 1
 DEMOTION_S: Final = 30
 """The time for which a replaced master waits for its demotion, after which it accepts writes."""
-FIRST_OFFER_MS: Final = 2500
-"""For this long after its start, a master yields even if clients have written. A replica retries each second."""
-OFFER_S: Final = 3
-YIELD_S: Final = 60
-"""The time for which an offer counts, and the longest yield."""
 FAILBACK_S: Final = 45
 """The time for a failback, after which the server syncs from the new master."""
 
@@ -47,21 +36,12 @@ class SentinelFailover:
         self._server = server
         self._hellos: dict[str, hello_message.Hello] = {}
         """The latest hello messages, by the host that has published them."""
-        self.is_yielding = self._may_yield = False
-        self._started_ms, self._offered_s = 0, 0.0
 
     def note_start(self) -> None:
         """Refuse writes if this master was replaced, and begin a failback if it starts with ``replicaof``."""
         server, state = self._server, self._server.replication.state
         if server.cluster is not None:
             return
-        self._started_ms = clock.monotonic_ms()
-        is_final = (
-            server.data.refill.replicas.streams
-            or server.data.refill.source
-            or server.data.own_files.loaded.is_deliberate
-        )
-        self._may_yield = not (is_final or state.is_replica or server.settings.fails_over_like_redis)
         if state.is_replica:
             self._hold_backup()
         elif (successor := server.data.refill.successor) is not None and server.data.refill.replicas.was_monitored:
@@ -71,26 +51,10 @@ class SentinelFailover:
             server.conditions.refresh()
             server.nursery.start_soon(self._await_demotion, successor)
 
-    def note_offer(self, announced: Announcement) -> None:
-        """Examine a PSYNC after EmptyMasterGuard, and refuse it while this master yields."""
-        server, tracker, files = self._server, self._server.data.history_tracker, self._server.data.own_files.loaded
-        is_ahead = compare(announced.history, tracker.loaded) is Order.AHEAD and not (files.is_aof or files.is_current)
-        is_of_0_8 = announced.takes_over and not announced.source_port  # Later releases name that port.
-        if is_of_0_8 and (announced.refusal or is_ahead):
-            self._offered_s = trio.current_time()
-            if self._may_yield and (tracker.is_as_loaded or clock.monotonic_ms() - self._started_ms < FIRST_OFFER_MS):
-                server.log.warning("A replica has more data. Refusing writes until the Sentinels promote it.")
-                self._may_yield, self.is_yielding, server.replication.state.is_superseded = False, True, True
-                server.conditions.refresh()
-                server.nursery.start_soon(self._await_demotion, None)
-        if self.is_yielding and server.replication.state.is_superseded:
-            announced.refusal = YIELDING_MASTER
-
-    async def _await_demotion(self, successor: tuple[str, int] | None) -> None:
+    async def _await_demotion(self, successor: tuple[str, int]) -> None:
         state = self._server.replication.state
-        with trio.move_on_after(DEMOTION_S if successor else YIELD_S):
-            while state.is_superseded and not (successor and await self._has_stepped_back(successor)):
-                self.is_yielding &= trio.current_time() - self._offered_s < OFFER_S
+        with trio.move_on_after(DEMOTION_S):
+            while state.is_superseded and not await self._has_stepped_back(successor):
                 await trio.sleep(POLL_S)
         self.accept_writes()
 
