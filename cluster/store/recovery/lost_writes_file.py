@@ -17,6 +17,7 @@ from cluster.base.resp.quoting import quote
 
 PREFIX: Final = "lost-writes-"
 """The beginning of the files' names."""
+SUFFIX: Final = ".txt"
 INFO_FIELD: Final = "lost_writes_files"
 """The field of INFO persistence with the names of a server's files, separated by commas. It is absent without any."""
 INCOMPLETE: Final = "Not complete: "

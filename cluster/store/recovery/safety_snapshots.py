@@ -7,7 +7,8 @@ A node keeps keys in such a file before it erases them, unless another node is k
 append-only file and its manifest. Servers can share a directory, so the names have the port.
 
 INFO lists them as ``kept_file<number>:name=…,reason=…,state=…,keys=…,missing=…,bytes=…,proven=…,on_disk=…``, oldest
-first. Hashslot 0.3 has neither of the last two fields.
+first. A lost-writes file (lost_writes_file.py) counts as an alarm, and gets such a line only if the node has had to
+delete it.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from typing import Final
 import attrs
 
 from cluster.base.shell_commands import cli_command, shell_command
-from cluster.store.recovery.lost_writes_file import PREFIX
+from cluster.store.recovery.lost_writes_file import PREFIX, port_in
 
 SNAPSHOT_SUFFIX: Final = ".rdb"
 AOF_SUFFIX: Final = ".aof"
@@ -41,6 +42,7 @@ class Reason(enum.Enum):
     BACKUP = "backup"
     DELETED = "deleted-files"
     REPAIRED = "repaired"
+    LOST_WRITES = "lost-writes"
     UNKNOWN = "unknown"
 
     @property
@@ -59,6 +61,7 @@ _REASONS: Final = {
     Reason.BACKUP: "as loaded at startup, before another node's data replaced them",
     Reason.DELETED: "in place of its deleted files, before a replica refilled it",
     Reason.REPAIRED: "as loaded at startup, with corrupt values or skipped search indexes",
+    Reason.LOST_WRITES: "because the new master lacks their writes",
     Reason.UNKNOWN: "before the node erased them",
 }
 
@@ -101,6 +104,11 @@ class SafetySnapshot:
         return self.state is State.MISSING or (self.state is State.UNCHECKED and self.is_proven)
 
     @property
+    def is_lost_writes_file(self) -> bool:
+        """True for a file of commands that is still on the disk."""
+        return self.reason is Reason.LOST_WRITES and self.is_on_disk
+
+    @property
     def verdict(self) -> str:
         """The state as a clause for the log and the CLI."""
         if self.state is State.QUIET:
@@ -126,10 +134,20 @@ class SafetySnapshot:
         )
 
 
+def of_lost_writes(name: str) -> SafetySnapshot:
+    """Describe a lost-writes file. It needs no verdict, because it has only writes that the cluster has dropped."""
+    return SafetySnapshot(name, Reason.LOST_WRITES, State.MISSING, is_proven=True)
+
+
+def port_of(name: str) -> str | None:
+    """Return the port in the name of a safety snapshot or a lost-writes file, or None for any other name."""
+    return match["port"] if (match := NAME.fullmatch(name)) else port_in(name)
+
+
 def from_description(text: str) -> SafetySnapshot | None:
     """Return the file of a line in INFO, or None if the text names no safety snapshot. Unknown fields are ignored."""
     fields = {name: value for name, _, value in (part.partition("=") for part in text.strip().split(","))}
-    if not NAME.fullmatch(fields.get("name", "")):
+    if port_of(fields.get("name", "")) is None:
         return None
     reason = next((each for each in Reason if each.value == fields.get("reason")), Reason.UNKNOWN)
     state = next((each for each in State if each.value == fields.get("state")), State.UNCHECKED)

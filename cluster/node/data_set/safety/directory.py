@@ -1,7 +1,7 @@
-"""Naming, metadata and retention of the safety snapshots in a node's ``dir``.
+"""Naming, metadata and retention of the safety snapshots and lost-writes files in a node's ``dir``.
 
 The node's verdict on a snapshot (``State``) makes it an *alarm* if it has writes that the cluster has lost, a *warning*
-if the node cannot tell, and *quiet* if it is only a precaution.
+if the node cannot tell, and *quiet* if it is only a precaution. A lost-writes file is always an alarm.
 
 A snapshot is named ``<name>.part`` until it is complete. Its *note*, the file ``<name>.note``, stores its INFO line, so
 the verdict survives a restart. Without a note, the snapshot counts as unchecked. The note of an alarm stays when the
@@ -24,8 +24,15 @@ import attrs
 
 from cluster.base.files.atomic_files import Replacement, remove_quietly
 from cluster.base.machine import MACHINE
-from cluster.store.recovery.lost_writes_file import PREFIX
-from cluster.store.recovery.safety_snapshots import NAME, NOTE_SUFFIX, SafetySnapshot, State, from_description
+from cluster.store.recovery.lost_writes_file import PREFIX, SUFFIX
+from cluster.store.recovery.safety_snapshots import (
+    NOTE_SUFFIX,
+    SafetySnapshot,
+    State,
+    from_description,
+    of_lost_writes,
+    port_of,
+)
 
 NOTES_MAX: Final = 10
 """The number of alarms without a file that a node remembers."""
@@ -48,13 +55,14 @@ def new_name(unix_ms: int, port: int, suffix: str) -> str:
 def in_deletion_order(files: Iterable[SafetySnapshot]) -> list[SafetySnapshot]:
     """Return the files in deletion order: quiet ones by age, then warnings by size, then alarms by size.
 
-    So the small files of a master that restarts empty again and again never displace the first, full one.
+    So the small files of a master that restarts empty again and again never displace the first, full one. Lost-writes
+    files come last, because they free the least space for each write that is lost with them.
     """
 
     def importance(file: SafetySnapshot) -> tuple[int, int, str]:
         if _is_quiet(file):
             return 0, 0, file.name  # Names sort by time.
-        return 2 if file.needs_acknowledgement else 1, file.size_bytes, file.name
+        return 1 + file.needs_acknowledgement + file.is_lost_writes_file, file.size_bytes, file.name
 
     return sorted(files, key=importance)
 
@@ -96,16 +104,16 @@ def next_to_delete(files: Iterable[SafetySnapshot], unix_s: int, room: Room) -> 
 
 
 def find_files(directory: str, port: int) -> list[SafetySnapshot]:
-    """Return the safety snapshots and remaining alarms of the node with this port, and remove other notes and parts.
+    """Return the files and the remaining alarms of the node with this port, and remove other notes and parts.
 
     Raises OSError.
     """
     names = MACHINE.files.listdir(directory)
-    own = [name for name in names if (match := NAME.match(name)) and match["port"] == str(port)]
+    own = [name for name in names if port_of(name.removesuffix(PART).removesuffix(NOTE_SUFFIX)) == str(port)]
     files = [
         _read(directory, name)
         for name in sorted(own)
-        if _kind_of(os.path.join(directory, name)) in (stat.S_IFREG, stat.S_IFDIR) and NAME.fullmatch(name)
+        if _kind_of(os.path.join(directory, name)) in (stat.S_IFREG, stat.S_IFDIR) and port_of(name)
     ]
     on_disk = {file.name for file in files}
     for name in own:
@@ -132,7 +140,8 @@ def _kind_of(path: str) -> int:
 
 def _read(directory: str, name: str) -> SafetySnapshot:
     path = os.path.join(directory, name)
-    return attrs.evolve(read_note(path) or SafetySnapshot(name), name=name, size_bytes=size_of(path), is_on_disk=True)
+    file = of_lost_writes(name) if name.endswith(SUFFIX) else read_note(path) or SafetySnapshot(name)
+    return attrs.evolve(file, name=name, size_bytes=size_of(path), is_on_disk=True)
 
 
 def read_note(path: str) -> SafetySnapshot | None:
@@ -158,7 +167,7 @@ def _paths_in(path: str) -> list[str]:
 
 def write_note(path: str, file: SafetySnapshot) -> bool:
     """Write the note of a file, and return True on success. Only the note of an alarm is worth an fsync."""
-    if read_note(path) == file:
+    if file.is_lost_writes_file or read_note(path) == file:  # The name of the former says everything.
         return True
     path += NOTE_SUFFIX
     try:

@@ -1,4 +1,4 @@
-"""Tracks a node's safety snapshots: raises their alarms and warnings, and enforces retention.
+"""Lists a node's safety snapshots and lost-writes files: raises their alarms and warnings, and enforces retention.
 
 The evidence (evidence.py) decides between alarm and warning. Which keys exist cannot decide it: a balance that was
 rolled back still exists, and a job that was finished after a clean failover does not. The verdict waits until the node
@@ -24,6 +24,7 @@ from cluster.node.data_set.records.ignored_files import has_same_data
 from cluster.node.data_set.safety import directory
 from cluster.node.data_set.safety.comparison import Comparison, DataUnavailable, has_present_data
 from cluster.slots.ranges import ALL_SLOT_BITS, bits_to_ranges
+from cluster.store.recovery import lost_writes_file
 from cluster.store.recovery.safety_snapshots import (
     INFO_FIELD,
     NOTE_SUFFIX,
@@ -69,7 +70,7 @@ class _Watch:
 
 
 class SafetySnapshots:
-    """The complete safety snapshots of one server, and the alarms that have outlived theirs."""
+    """The complete files of one server, and the alarms that have outlived theirs."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -82,7 +83,10 @@ class SafetySnapshots:
         return len(self._watches)
 
     def all(self) -> list[SafetySnapshot]:
-        """Return the safety snapshots, oldest first."""
+        """Return the safety snapshots and the alarms without a file, oldest first."""
+        return [file for file in self._listed() if not file.is_lost_writes_file]
+
+    def _listed(self) -> list[SafetySnapshot]:
         return [self._watches[name].file for name in sorted(self._watches)]
 
     def has(self, name: str) -> bool:
@@ -91,7 +95,10 @@ class SafetySnapshots:
 
     def info(self) -> str:
         """Return the lines for INFO persistence."""
-        return "".join(f"{INFO_FIELD}{number}:{file.describe()}\r\n" for number, file in enumerate(self.all()))
+        lines = [f"{INFO_FIELD}{number}:{file.describe()}\r\n" for number, file in enumerate(self.all())]
+        if names := [file.name for file in self._listed() if file.is_lost_writes_file and self.has(file.name)]:
+            lines.append(f"{lost_writes_file.INFO_FIELD}:{','.join(names)}\r\n")
+        return "".join(lines)
 
     def add(self, path: str, file: SafetySnapshot) -> None:
         """Register a finished snapshot or update its state. An unchecked one gets its verdict later."""
@@ -152,7 +159,8 @@ class SafetySnapshots:
 
     def _give_up(self, path: str, file: SafetySnapshot, cause: str) -> None:
         self.discard(path, file)
-        text = f"Removed the safety snapshot {os.path.basename(path)} because {cause}."
+        kind = "lost-writes file" if file.is_lost_writes_file else "safety snapshot"
+        text = f"Removed the {kind} {os.path.basename(path)} because {cause}."
         if file.state is State.QUIET:
             self._server.log.notice(text)
         else:

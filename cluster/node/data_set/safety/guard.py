@@ -35,7 +35,14 @@ from cluster.node.data_set.safety.writing import Writing
 from cluster.store.persistence.aof_manifest import manifest_name
 from cluster.store.persistence.snapshot import write_snapshot
 from cluster.store.recovery import lost_writes_file
-from cluster.store.recovery.safety_snapshots import AOF_SUFFIX, SNAPSHOT_SUFFIX, Reason, SafetySnapshot, State
+from cluster.store.recovery.safety_snapshots import (
+    AOF_SUFFIX,
+    SNAPSHOT_SUFFIX,
+    Reason,
+    SafetySnapshot,
+    State,
+    of_lost_writes,
+)
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -56,8 +63,6 @@ class EraseGuard:
         self.files = SafetySnapshots(server)
         self.former_master = FormerMaster(server)
         self.disk_reserve = DiskReserve(server)
-        self.lost_writes_files: list[str] = []
-        """The paths of the files that stand in for a safety snapshot (node/replication/lost_writes.py)."""
         self._writings: dict[Writing, SafetySnapshot] = {}
         self._last: tuple[object, str] = (None, "")
         """The data set version and the path of the last safety snapshot of the whole data set."""
@@ -74,20 +79,18 @@ class EraseGuard:
     def start(self) -> None:
         """Register the safety snapshots and lost-writes files left by earlier runs."""
         with contextlib.suppress(OSError):
-            for name in sorted(MACHINE.files.listdir(self._server.settings.dir)):
-                if lost_writes_file.port_in(name) == str(self._port):
-                    self.lost_writes_files.append(self._path_of(name))
             for file in directory.find_files(self._server.settings.dir, self._port):
                 if not self.files.has(file.name):
                     self.files.add(self._path_of(file.name), file)
-                    if file.state is State.MISSING:
+                    if file.state is State.MISSING and not file.is_lost_writes_file:
                         self.files.log_verdict(self._path_of(file.name), file)
 
-    def info(self) -> str:
-        """Return the lines for INFO persistence. An operator acknowledges a file by deleting it."""
-        self.lost_writes_files = list(filter(_exists, self.lost_writes_files))
-        names = ",".join(map(os.path.basename, self.lost_writes_files))
-        return self.files.info() + (f"{lost_writes_file.INFO_FIELD}:{names}\r\n" if names else "")
+    def new_lost_writes_path(self) -> str:
+        """Return the path for a lost-writes file. Call :meth:`add_lost_writes_file` when that is complete."""
+        return self._new_path(lost_writes_file.SUFFIX)
+
+    def add_lost_writes_file(self, path: str) -> None:
+        self.files.add(path, of_lost_writes(os.path.basename(path)))
 
     # Keys in memory -----------------------------------------------------------------------------------------
 

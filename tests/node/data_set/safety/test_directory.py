@@ -18,7 +18,7 @@ from cluster.node.data_set.safety.directory import (
     remove,
 )
 from cluster.node.data_set.safety.disk_reserve import next_file_bytes
-from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
+from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State, of_lost_writes
 
 NOW_S = 1_800_000_000
 PLENTY = 1 << 40
@@ -51,6 +51,22 @@ def test_alarm_outlasts_every_limit_until_the_disk_is_full() -> None:
 
     assert next_to_go(alarms, MARGIN_BYTES, next_bytes=PLENTY) is None
     assert next_to_go(alarms, MARGIN_BYTES - 1) == alarms[0]
+
+
+def test_lost_writes_file_is_the_last_to_give_way_to_a_full_disk() -> None:
+    commands, alarm = of_lost_writes(new_name((NOW_S - YEAR_S) * 1000, 7000, ".txt")), file(0, State.MISSING)
+
+    assert next_to_go([commands], MARGIN_BYTES, next_bytes=PLENTY) is None
+    assert next_to_go([commands, alarm], MARGIN_BYTES - 1) == alarm
+    assert next_to_go([commands], MARGIN_BYTES - 1) == commands
+
+
+def test_lost_writes_files_are_found_with_the_safety_snapshots_of_the_same_port(tmp_path: Path) -> None:
+    names = [new_name(1000, 7000, ".txt"), new_name(2000, 7000, ".rdb"), new_name(3000, 7001, ".txt")]
+    for name in names:
+        (tmp_path / name).touch()
+
+    assert find_files(str(tmp_path), 7000) == [of_lost_writes(names[0]), SafetySnapshot(names[1])]
 
 
 def test_many_small_files_do_not_displace_an_older_full_one() -> None:
@@ -110,7 +126,7 @@ def test_a_name_without_a_date_has_no_age() -> None:
 
 def test_a_start_finds_its_own_files_with_their_notes_and_removes_their_remains(tmp_path: Path) -> None:
     noted, bare, unfinished = (file(age_s).name for age_s in (3, 2, 1))
-    foreign = [new_name(0, 70000, ".rdb"), new_name(0, 7001, ".rdb.part"), new_name(0, 7000, ".txt"), f"{bare}.copy"]
+    foreign = [new_name(0, 70000, ".rdb"), new_name(0, 7001, ".rdb.part"), new_name(0, 7001, ".txt"), f"{bare}.copy"]
     for name in (noted, bare, f"{unfinished}.part", f"{unfinished}.note", *foreign):
         (tmp_path / name).write_bytes(b"12345")
     (tmp_path / f"{noted}.note").write_text(SafetySnapshot(noted, Reason.RESET, State.QUIET, 7).describe())
