@@ -91,6 +91,8 @@ def _find_replicas(ctx: Context, master: Master, fields: dict[str, str]) -> None
         words = value.split(",")
         named = dict(word.split("=", 1) for word in words if "=" in word)
         host, port = (named.get("ip", ""), named.get("port", "")) if named else (*words, "")[:2]
+        if not leading_integer(port):
+            continue  # A tool that reads the stream. Redis's Sentinel would keep it as a dead replica for ever.
         try:
             address = ctx.address(host, leading_integer(port))
         except AddressError:

@@ -161,7 +161,8 @@ def synchronise(master: Server, *, eof: bool, port: int = 7777) -> tuple[RawConn
     """Send PSYNC as a replica on ``port``. Return the connection, the replication id, the offset and the snapshot."""
     connection = master.raw()
     assert connection.call("REPLCONF", "listening-port", port) == b"OK"
-    assert connection.call("REPLCONF", "capa", "psync2", *(["capa", "eof"] if eof else [])) == b"OK"
+    assert connection.call("REPLCONF", "capa", "psync2", "capa", "eof") == b"OK"
+    master.call("CONFIG", "SET", "repl-diskless-sync", "yes" if eof else "no")
     connection.send("PSYNC", "?", "-1")
     match = re.fullmatch(rb"\+FULLRESYNC ([0-9a-f]{40}) (\d+)\r\n", read_line(connection))
     assert match is not None

@@ -40,6 +40,14 @@ def test_a_new_sentinel_at_an_old_address_replaces_the_old_one() -> None:
     assert list(sentinel.state.masters[MASTER].sentinels) == ["b" * 40]
 
 
+def test_a_reader_of_the_stream_with_port_0_is_not_monitored() -> None:
+    sentinel = alone()
+    master = sentinel.state.masters[MASTER]
+    listed = {f"slave{n}": f"ip={HOST},port={port},state=online" for n, port in enumerate((0, 7009))}
+    info._find_replicas(sentinel.ctx, master, listed)
+    assert [replica.address.port for replica in master.replicas.values()] == [7009]
+
+
 def test_the_newest_configuration_wins() -> None:
     sentinel = alone()
     assert tell(sentinel, "a" * 40, 1, epoch=5, master="7001,5") == [

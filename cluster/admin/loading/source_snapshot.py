@@ -21,7 +21,8 @@ from cluster.admin.loading.held_files import SHARE_OF_FREE_SPACE
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.payloads import Entry, EntryParser, has_expired
 from cluster.admin.nodes.databases import key_counts
-from cluster.admin.nodes.node_config import read_number, read_setting
+from cluster.admin.nodes.node_config import is_watched_by_sentinels, read_number, read_setting
+from cluster.admin.nodes.versions import hashslot_release
 from cluster.base.clock import unix_ms
 from cluster.base.errors import RdbError
 from cluster.base.machine import MACHINE
@@ -66,7 +67,14 @@ def _suits(link: Link, info: Mapping[str, str], keys: int) -> bool:
         and int(info.get("used_memory", 0)) * SHARE_OF_FREE_SPACE < free_bytes
         and read_setting(link, "repl-diskless-sync") == "yes"
         and keys >= KEYS_PER_S * (1 + read_number(link, "repl-diskless-sync-delay"))
+        and not _sentinels_would_list_us(link, info)
     )
+
+
+def _sentinels_would_list_us(link: Link, info: Mapping[str, str]) -> bool:
+    """Return whether the transfer would leave a dead replica in the files of the source's Sentinels."""
+    hides_readers = hashslot_release(info) >= (0, 10)
+    return not hides_readers and info.get("cluster_enabled") != "1" and is_watched_by_sentinels(link)
 
 
 def _portions(file: BinaryIO, is_own: list[bool], routes: bytes, now_ms: int) -> Iterator[list[Entry]]:

@@ -21,7 +21,7 @@ from cluster.admin.address import Address, parse_address, parse_port
 from cluster.admin.connection import call_optional, exchange, info_fields, read_info
 from cluster.admin.errors import ConnectionLost, NodeError, Refused
 from cluster.admin.nodes.durable_shards import lacks_majority
-from cluster.admin.nodes.node_config import followers, read_setting
+from cluster.admin.nodes.node_config import HELLO_CHANNEL, followers, is_watched_by_sentinels, read_setting
 from cluster.admin.nodes.plain_shards import has_plain_port
 
 if TYPE_CHECKING:
@@ -32,7 +32,6 @@ _REACH_THE_MASTER: Final = (
     "If it is the target, repeat the command with this address, from a machine that reaches it.\n"
     "Otherwise give the current master when you repeat the command."
 )
-_HELLO_CHANNEL: Final = "__sentinel__:hello"
 _HELLO_TIMEOUT_S: Final = 5.0
 """Each Sentinel sends a hello every two seconds."""
 
@@ -108,19 +107,14 @@ class StaleMasterCheck:
         router = self._router
         if router.is_cluster or has_plain_port(router.contact_info):
             return
-        match call_optional(router.link(router.contact), "PUBSUB", "NUMSUB", _HELLO_CHANNEL):
-            case [_, int(count)]:
-                is_watched = count > 0
-            case _:
-                is_watched = router.info(router.contact, "stats").get("pubsub_channels", "0") != "0"
-        if is_watched:
+        if is_watched_by_sentinels(router.link(router.contact)):
             self._require_target_at(self._master_in_next_hello())
 
     def _master_in_next_hello(self) -> Address:
         """Return the master that a Sentinel announces. Raises Refused."""
         target = self._router.contact
         with contextlib.closing(self._router.new_link(target)) as link, contextlib.suppress(ConnectionLost):
-            if isinstance(exchange(link, "SUBSCRIBE", _HELLO_CHANNEL), list):
+            if isinstance(exchange(link, "SUBSCRIBE", HELLO_CHANNEL), list):
                 match link.receive(_HELLO_TIMEOUT_S):
                     case [b"message", _, bytes(hello)] if hello.count(b",") == 7:
                         host, port_text = hello.decode("utf-8", "replace").split(",")[5:7]
@@ -128,7 +122,7 @@ class StaleMasterCheck:
                             return Address(host, port)
         raise Refused(
             f"[ERR] Sentinels may watch the target {target}, and none has confirmed that it is their master.",
-            f"{NAME_THE_MASTER}\nThe user needs PUBSUB NUMSUB, and SUBSCRIBE to {_HELLO_CHANNEL}.",
+            f"{NAME_THE_MASTER}\nThe user needs PUBSUB NUMSUB, and SUBSCRIBE to {HELLO_CHANNEL}.",
         )
 
     def _require_target_at(self, named: Address) -> None:

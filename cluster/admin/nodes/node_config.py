@@ -23,6 +23,7 @@ from cluster.admin.connection import (
 from cluster.admin.errors import NodeError, ReplyError
 from cluster.base.shell_commands import shell_command
 
+HELLO_CHANNEL: Final = "__sentinel__:hello"
 _REPLICA: Final = re.compile(r"ip=(.+),port=([1-9]\d{0,4}),state=")
 _OWN_DIRECTIVES: Final = (
     "cluster-crash-timeout",
@@ -44,6 +45,19 @@ def followers(info: Mapping[str, str]) -> list[Address]:
     """Return the replicas that a server lists in its INFO."""
     matches = (_REPLICA.match(text) for name, text in info.items() if name.startswith("slave"))
     return [Address(match[1], int(match[2])) for match in matches if match and int(match[2]) < 1 << 16]
+
+
+def has_reader(info: Mapping[str, str]) -> bool:
+    """Return whether a server's INFO lists a tool that reads the replication stream. Such a tool has port 0."""
+    return any(name.startswith("slave") and ",port=0," in text for name, text in info.items())
+
+
+def is_watched_by_sentinels(link: Link) -> bool:
+    """Return whether Sentinels monitor a server. For a user without PUBSUB NUMSUB, any subscriber may be one."""
+    match call_optional(link, "PUBSUB", "NUMSUB", HELLO_CHANNEL):
+        case [_, int(count)]:
+            return count > 0
+    return read_info(link, "stats").get("pubsub_channels", "0") != "0"
 
 
 def read_setting(link: Link, name: str) -> str | None:

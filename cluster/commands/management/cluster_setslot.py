@@ -144,7 +144,7 @@ def _replicas_that_follow(client: Session) -> list[Replica]:
     replicas = client.server.replication.feed.replicas
     if any(replica.announced.family is Family.REDIS for replica in replicas):
         return []
-    return [replica for replica in replicas if replica.announced.has_version]
+    return [replica for replica in replicas if replica.announced.has_version and not replica.is_reader]
 
 
 def _dry_run(client: Session, operation: Callable[[], object], scope: Scope | None) -> None:

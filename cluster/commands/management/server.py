@@ -26,7 +26,7 @@ def info(client: Session, argv: list[bytes]) -> bytes:
         server.replication.state.has_watchful_sentinel = True
     if client.is_plain and server.plain is not None:
         return client.encoder.verbatim(server.plain.info(client, wanted))
-    return client.encoder.verbatim(server.info(wanted))
+    return client.encoder.verbatim(server.info(wanted, for_sentinel=client.name.startswith(b"sentinel-")))
 
 
 @command("time")

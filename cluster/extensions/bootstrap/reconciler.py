@@ -266,7 +266,8 @@ class Reconciler:
             is_done = ctx.local_node.is_in_sync()
         else:
             needed = sum(not node.is_suspected for node in replicas)
-            is_done = sum(link.state is ReplicaState.ONLINE for link in shard.replication.feed.replicas) >= needed
+            links = shard.replication.feed.counted_replicas()
+            is_done = sum(link.state is ReplicaState.ONLINE for link in links) >= needed
         if is_done:
             return ""
         return "waiting for the first full sync of each replica in this shard. Passwords need masterauth"

@@ -188,7 +188,7 @@ class Durability:
             return NO_MASTER
         if shard.yields_to_successors:
             return BAD_DISK
-        is_connected = len(self._replication.feed.replicas) + 1 >= shard.shard_config.quorum
+        is_connected = len(self._replication.feed.counted_replicas()) + 1 >= shard.shard_config.quorum
         is_connected = is_connected and commits.answered_ms >= commits.partitioned_ms
         return b"" if is_connected and commits.committed and now_ms - commits.answered_ms <= timeout_ms else NO_MAJORITY
 

@@ -87,7 +87,7 @@ class Identities:
     def has_address(self, replica: Replica, node: Node) -> bool:
         """Return whether a link fits a node's address. Behind NAT the ports differ, and then no link has the port."""
         ips = {node.ip, *[link.peer_ip for link in (node.link, node.inbound_link) if link is not None]}
-        near = [one for one in self._shard.replication.feed.replicas if peer_ip(one.session.address) in ips]
+        near = [one for one in self._shard.replication.feed.counted_replicas() if peer_ip(one.session.address) in ips]
         near = [one for one in near if one.announced.listening_port]
         exact = [one for one in near if one.announced.listening_port in (node.port, node.second_port)]
         return replica in (exact or near)

@@ -120,7 +120,7 @@ class ModeChanges:
 
         Such links name no node, so their number decides, and their addresses only choose the node to name.
         """
-        nodes, links = self._shard.ctx.state.myself.replicas, self._shard.replication.feed.replicas
+        nodes, links = self._shard.ctx.state.myself.replicas, self._shard.replication.feed.counted_replicas()
         links = [link for link in links if link.state is ReplicaState.ONLINE and link.ack_ms >= asked_ms]
         if len(links) >= len(nodes):
             return None

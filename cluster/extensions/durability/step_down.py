@@ -79,6 +79,6 @@ def _count_fed_members(shard: Shard) -> int:
     return sum(
         replica.state is not ReplicaState.ONLINE
         or ctx.age_ms(max(replica.ack_ms, replica.session.last_active_ms)) <= limit_ms
-        for replica in shard.replication.feed.replicas
+        for replica in shard.replication.feed.counted_replicas()
         if replica.named_id in names
     )

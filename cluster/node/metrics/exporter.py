@@ -117,10 +117,10 @@ def _add_slow_events(page: Page, server: Server) -> None:
 
 
 def labelled_replicas(server: Server) -> dict[str, Replica]:
-    """Return the replicas that INFO lists, by their labels."""
+    """Return the replicas that INFO counts, by their labels."""
     return {
         labels(slave_ip=each.host, slave_port=each.announced.listening_port, slave_state=each.state.info_name): each
-        for each in server.replication.feed.replicas
+        for each in server.replication.feed.counted_replicas()
         if each.state.info_name
     }
 

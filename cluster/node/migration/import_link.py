@@ -229,5 +229,5 @@ class _Connection:
             replica.state is ReplicaState.ONLINE
             and now_ms - replica.ack_ms < SILENCE_MS
             and feed.stream_bytes_for(replica) > min(limit_bytes, REPLICA_LAG_BYTES_MAX)
-            for replica in feed.replicas
+            for replica in feed.counted_replicas()
         )

@@ -22,11 +22,11 @@ if TYPE_CHECKING:
 
 _POLL_S: Final = 0.05
 _OFFSET: Final = re.compile(rb"^master_repl_offset:(\d{1,19})", re.MULTILINE)
-_REPLICA: Final = re.compile(rb"^slave\d+:.*,state=online,offset=(\d{1,19}),lag=(\d{1,19})", re.MULTILINE)
+_REPLICA: Final = re.compile(rb"^slave\d+:.*,port=[1-9]\d*,state=online,offset=(\d{1,19}),lag=(\d{1,19})", re.MULTILINE)
 
 
 def have_acknowledged(info: bytes, offset: int, node_timeout_ms: int) -> bool:
-    """Return whether all healthy replicas in a reply to INFO have this offset."""
+    """Return whether all healthy replicas in a reply to INFO have this offset. Readers have port 0."""
     silence_s = max(node_timeout_ms // 1000, 2)  # A replica acknowledges once a second, and ``lag`` is rounded.
     return all(int(acked) >= offset or int(lag_s) > silence_s for acked, lag_s in _REPLICA.findall(info))
 

@@ -124,14 +124,14 @@ class AofWaits:
         self._server.replication.feed.waits.request_syncs()
 
     def _count_online(self) -> int:
-        return sum(replica.state is ReplicaState.ONLINE for replica in self._server.replication.feed.replicas)
+        return sum(replica.state is ReplicaState.ONLINE for replica in self._server.replication.feed.counted_replicas())
 
     def _count_files(self, client: Session) -> tuple[int, int]:
         """Return the numbers of local files and of replicas' files that have the client's writes on disk."""
         offset = max(client.write_offset, 1)  # A replica reports 0 until its file is complete.
         replicas = sum(
             replica.state is ReplicaState.ONLINE and replica.synced_offset >= offset
-            for replica in self._server.replication.feed.replicas
+            for replica in self._server.replication.feed.counted_replicas()
         )
         return int(self._server.aof.has_synced(client.aof_position)), replicas
 

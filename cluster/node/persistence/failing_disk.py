@@ -65,7 +65,7 @@ class FailingDisk:
             "nodes.conf": server.bus.cannot_save,
         }
         failing = [name for name, error in errors.items() if error]
-        if replica := self._failover.advance(failing, server.replication.feed.replicas, clock.monotonic_ms()):
+        if replica := self._failover.advance(failing, server.replication.feed.counted_replicas(), clock.monotonic_ms()):
             self._ask(replica)
 
     def _is_replica_without_aof(self) -> bool:

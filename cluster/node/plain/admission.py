@@ -123,7 +123,7 @@ class Admission:
         server = self._server
         if server.cluster is None or server.bus is None:
             return None
-        absent = max(len(server.cluster.myself.replicas) - len(server.replication.feed.replicas), 0)
+        absent = max(len(server.cluster.myself.replicas) - len(server.replication.feed.counted_replicas()), 0)
         return None if self.has_room(clients + server.bus.connection_count() + absent) else MAX_CLIENTS
 
     # New connections ----------------------------------------------------------------------------------------

@@ -52,7 +52,7 @@ class Handover:
         assert server.cluster is not None and server.engine is not None
         if self._search.tried and server.cluster.myself.is_replica:
             return self._redirect_clients(now_ms)
-        chosen = self._search.advance(server.replication.feed.replicas, now_ms)
+        chosen = self._search.advance(server.replication.feed.counted_replicas(), now_ms)
         if chosen is None:
             return self._search.has_candidate
         server.log.notice(f"Perform auto failover to replica {chosen.node_id} on shutdown.")

@@ -94,7 +94,7 @@ class ReplicaTypes:
         return [one for one in replicas if not one.leaving and self._lacks(one.announced, kind)]
 
     def _lacks(self, announced: Announcement, kind: AddedType) -> bool:
-        if kind.name in announced.types or announced.is_tool:
+        if kind.name in announced.types or announced.is_reader:
             return False
         if announced.reads_any_family or announced.module_query is ModuleQuery.ANSWERED:
             return True
@@ -177,7 +177,7 @@ def is_another_server(role: object, identity: object, my_run_id: str) -> bool:
 
 
 def _is_foreign(announced: Announcement) -> bool:
-    return not announced.is_tool and not announced.reads_any_family
+    return not announced.is_reader and not announced.reads_any_family
 
 
 def _refusal(replica: str, announced: Announcement, kind: AddedType) -> str:

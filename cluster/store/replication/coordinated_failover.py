@@ -37,7 +37,7 @@ class CoordinatedFailover:
             raise FailoverRefused("FAILOVER already in progress.")
         if self._state.is_replica:
             raise FailoverRefused("FAILOVER is not valid when server is a replica.")
-        if not self._feed.replicas:
+        if not self._feed.counted_replicas():
             raise FailoverRefused("FAILOVER requires connected replicas.")
         if force and (not timeout_ms or target is None):
             raise FailoverRefused("FAILOVER with force option requires both a timeout and target HOST and IP.")
@@ -104,7 +104,7 @@ class CoordinatedFailover:
         self._effects.append(Log("notice", text))
 
     def _candidates(self) -> list[Replica]:
-        replicas = self._feed.replicas if self._target is None else [self._feed.find(*self._target)]
+        replicas = self._feed.counted_replicas() if self._target is None else [self._feed.find(*self._target)]
         return [replica for replica in replicas if replica is not None and not replica.leaving]
 
     def _hand_over(self, target: tuple[str, int], now_ms: int) -> None:

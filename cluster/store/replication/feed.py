@@ -85,6 +85,7 @@ class ReplicationFeed:
         self._effects = effects
         self.backlog: Backlog | None = None
         self.replicas: list[Replica] = []
+        """All connections that get the stream. Rules about copies of the data use :meth:`counted_replicas`."""
         self.waits = Waits(self.replicas, effects)
         self.active = False
         self.good_replicas = 0
@@ -373,6 +374,13 @@ class ReplicationFeed:
         """Return whether this is a master for which an early failover is requested. See whole_stream.py."""
         return not self.state.is_replica and (self.state.has_watchful_sentinel or self.settings.asks_for_early_failover)
 
+    def counted_replicas(self) -> list[Replica]:
+        """Return the replicas without the readers of the stream.
+
+        If a backup tool satisfied WAIT 1 while replica B lags, a failover to B would lose the confirmed write.
+        """
+        return [replica for replica in self.replicas if not replica.is_reader]
+
     def add(self, replica: Replica) -> None:
         self.replicas.append(replica)
         self.refresh_active()
@@ -383,7 +391,8 @@ class ReplicationFeed:
             return
         self.replicas.remove(replica)
         replica.cursor = None
-        if not replica.is_too_slow and not any(other.state is ReplicaState.ONLINE for other in self.replicas):
+        is_alone = not any(other.state is ReplicaState.ONLINE for other in self.counted_replicas())
+        if is_alone and not replica.is_too_slow and not replica.is_reader:
             self.keep_unconfirmed()
         if self.backlog is not None:
             # Trim now and not at the next write. Otherwise the replica could return and get all the data again for
@@ -426,7 +435,7 @@ class ReplicationFeed:
 
     def find(self, host: str, port: int) -> Replica | None:
         """Return the replica with this announced address, or None."""
-        for replica in self.replicas:
+        for replica in self.counted_replicas():
             if replica.host.lower() == host.lower() and replica.announced.listening_port == port:
                 return replica
         return None
@@ -500,8 +509,9 @@ class ReplicationFeed:
         """Record that the replica has processed the stream up to ``offset`` (REPLCONF ACK)."""
         replica.acknowledged_offset = max(replica.acknowledged_offset, offset)
         replica.has_acknowledged, replica.ack_ms = True, now_ms
-        self.confirmed_offset = max(self.confirmed_offset, min(offset, self.state.master_repl_offset))
-        self._kept_offset = None
+        if not replica.is_reader:
+            self.confirmed_offset = max(self.confirmed_offset, min(offset, self.state.master_repl_offset))
+            self._kept_offset = None
         if replica.state is ReplicaState.ONLINE:
             replica.start_stream_on_ack = False
         elif replica.state is ReplicaState.WAIT_BGSAVE_END:
@@ -523,7 +533,7 @@ class ReplicationFeed:
             return
         self.good_replicas = sum(
             replica.state is ReplicaState.ONLINE and (now_ms - replica.ack_ms) // 1000 <= settings.min_replicas_max_lag
-            for replica in self.replicas
+            for replica in self.counted_replicas()
         )
 
     def enough_good_replicas(self) -> bool:

@@ -38,7 +38,8 @@ class FeedCron:
             for replica in self._feed.replicas:
                 attempt(self._report_exception, self._keep_alive_or_drop, replica, now_ms, is_streaming)
             self._feed.refresh_good_replicas(now_ms)
-            if self._feed.replicas and all(now_ms - replica.ack_ms > SILENCE_MS for replica in self._feed.replicas):
+            counted = self._feed.counted_replicas()
+            if counted and all(now_ms - replica.ack_ms > SILENCE_MS for replica in counted):
                 self._feed.keep_unconfirmed()
         self._expire_backlog(now_ms)
 

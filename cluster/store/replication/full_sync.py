@@ -98,7 +98,7 @@ class FullSync:
 
     def _delay_s(self) -> int:
         """Return the time to wait for further replicas. A shard that cannot serve without them does not wait."""
-        online = sum(replica.state is ReplicaState.ONLINE for replica in self.feed.replicas)
+        online = sum(replica.state is ReplicaState.ONLINE for replica in self.feed.counted_replicas())
         is_urgent = self.state.is_bootstrapping or online < self.state.replicas_needed
         return 0 if is_urgent else self.settings.repl_diskless_sync_delay
 

@@ -21,16 +21,23 @@ Field = tuple[str, object]
 _SHOWN_CHARACTERS = 300
 
 
-def info_replication(state: ReplicationState, feed: ReplicationFeed, settings: Settings, now_ms: int) -> list[Field]:
-    """Return the fields of the section "replication" of INFO, in order."""
+def info_replication(
+    state: ReplicationState, feed: ReplicationFeed, settings: Settings, now_ms: int, *, lists_readers: bool = True
+) -> list[Field]:
+    """Return the fields of the section "replication" of INFO, in order.
+
+    Readers of the stream come after the replicas and with port 0, so the first ``connected_slaves`` are replicas.
+    """
     feed.settle()
+    replicas = feed.counted_replicas()
+    readers = [each for each in feed.replicas if each.is_reader and lists_readers]
     fields: list[Field] = [("role", "slave" if state.is_replica else "master")]
     if state.is_replica:
         fields += _as_replica(state, settings, now_ms)
-    fields.append(("connected_slaves", len(feed.replicas)))
+    fields.append(("connected_slaves", len(replicas)))
     if settings.min_replicas_to_write and settings.min_replicas_max_lag:
         fields.append(("min_slaves_good_slaves", feed.good_replicas))
-    fields += _replicas(feed.replicas, settings, now_ms)
+    fields += _replicas(replicas + readers, settings, now_ms)
     if settings.compat_mode.counts_second_channels:
         fields.append(("replicas_waiting_psync", 0))  # No replica gets its snapshot over a second connection.
     backlog = feed.backlog
@@ -114,10 +121,11 @@ def _replicas(replicas: list[Replica], settings: Settings, now_ms: int) -> list[
         if not replica.state.info_name:
             continue
         lag_s = (now_ms - replica.ack_ms) // 1000 if replica.state is ReplicaState.ONLINE else 0
+        port = 0 if replica.is_reader else replica.announced.listening_port
         fields.append(
             (
                 f"slave{len(fields)}",
-                f"ip={safe_item(replica.host)},port={replica.announced.listening_port},state={replica.state.info_name},"
+                f"ip={safe_item(replica.host)},port={port},state={replica.state.info_name},"
                 f"offset={replica.acknowledged_offset},lag={lag_s}{settings.compat_mode.replica_type_field}",
             )
         )

@@ -135,7 +135,7 @@ class Announcement:
         self.skips_publish |= name == SKIPS_PUBLISH
 
     @property
-    def is_tool(self) -> bool:
+    def is_reader(self) -> bool:
         """True if the connection only reads the stream, and so cannot be a replica that might be promoted.
 
         Every server that can load our snapshots announces a port, and names eof and psync2 in one REPLCONF. redis-cli
@@ -178,6 +178,8 @@ class Replica:
     cursor: int | None = None
     ends_in_order: bool | None = None
     """Whether a crash would end the connection with a FIN, and not a reset. None if nothing was promised about that."""
+    is_reader: bool = False
+    """True after the handshake of a tool. It gets the stream, but cannot be promoted, so it counts for nothing."""
     pre_psync: bool = False
     """True if the replica used SYNC. It knows no offsets and never acknowledges, so silence causes no timeout."""
     start_stream_on_ack: bool = False

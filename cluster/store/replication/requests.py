@@ -133,6 +133,6 @@ def synchronise_fully(
 def _attach(replication: Replication, session: ReplicaSession, state: ReplicaState, now_ms: int) -> Replica:
     """Create the record of a replica. Its connection gets the record before anything is sent to it."""
     announced = replication.feed.announcement(session.id)
-    replica = Replica(session=session, announced=announced, state=state, since_ms=now_ms, ack_ms=now_ms)
+    replica = Replica(session, announced, state, since_ms=now_ms, ack_ms=now_ms, is_reader=announced.is_reader)
     replication.effects.append(AttachReplica(replica))
     return replica

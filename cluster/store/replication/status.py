@@ -38,7 +38,7 @@ class ReplicationStatus:
         return self._replication.state.down_since_ms or 0
 
     def replicas_heard_since(self, since_ms: int) -> int:
-        online = [replica for replica in self._replication.feed.replicas if replica.state is ReplicaState.ONLINE]
+        online = [each for each in self._replication.feed.counted_replicas() if each.state is ReplicaState.ONLINE]
         return sum(replica.ack_ms >= since_ms and not replica.leaving for replica in online)
 
     def whole_stream_run_id(self) -> int | None:

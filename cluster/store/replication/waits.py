@@ -38,7 +38,7 @@ class Waits:
         snapshot is sent, which the replica may never load.
         """
         online = (each for each in self._replicas if each.state is ReplicaState.ONLINE and each.has_acknowledged)
-        return sum(replica.acknowledged_offset >= offset for replica in online)
+        return sum(replica.acknowledged_offset >= offset and not replica.is_reader for replica in online)
 
     def request_acks(self) -> None:
         """Request an acknowledgement from all replicas before the next sleep; one request serves all callers."""

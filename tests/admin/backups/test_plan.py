@@ -130,7 +130,8 @@ def test_a_former_master_that_the_contact_still_lists_is_left_out(monkeypatch: p
         ({"master_repl_offset": "0", "connected_slaves": "0"}, "it has started empty"),
         ({"async_loading": "1"}, "it is loading its data"),
         ({"durable_state": "fail"}, "has no majority"),
-        ({"master_repl_offset": "0", "connected_slaves": "1", "cluster_state": "ok"}, None),
+        ({"master_repl_offset": "0", "slave0": "ip=10.0.0.2,port=0,state=online"}, "it has started empty"),
+        ({"master_repl_offset": "0", "slave0": "ip=10.0.0.2,port=7001,state=online", "cluster_state": "ok"}, None),
         ({"master_repl_offset": "0", "connected_slaves": "0", "db0": "keys=1"}, None),
     ],
 )

@@ -110,6 +110,30 @@ def test_import_reads_the_snapshot_of_a_large_source_and_can_be_repeated(
     assert calls(source, "dump") == 0
 
 
+def test_import_scans_a_source_whose_sentinels_would_list_it_as_a_replica(
+    source: Server, cluster: ClusterFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(source_snapshot, "hashslot_release", lambda info: ())
+    with source.raw() as sentinel:
+        sentinel.call("SUBSCRIBE", "__sentinel__:hello")
+        assert "Imported 300 keys" in tool("import", cluster.nodes[0].address, "--from", source.address)
+    assert calls(source, "psync") == 0
+
+
+@pytest.mark.parametrize("acknowledges", [False, True])
+def test_import_does_not_wait_for_a_reader_of_the_targets_stream(
+    source: Server, cluster: ClusterFixture, acknowledges: bool
+) -> None:
+    master = cluster.nodes[0]
+    state = master.info("replication")
+    with master.raw() as reader:
+        reader.send("PSYNC", state["master_replid"], int(state["master_repl_offset"]) + 1)
+        assert reader.reply() == b"CONTINUE"
+        if acknowledges:
+            reader.send("REPLCONF", "ACK", 0)
+        assert "Imported 300 keys" in tool("import", master.address, "--from", source.address)
+
+
 def test_import_names_the_key_of_a_chunk_that_the_target_has_otherwise(source: Server, cluster: ClusterFixture) -> None:
     key = [key for key in KEYS if key_slot(key) < 8000][-1]
     cluster.nodes[0].call("SET", key, "own")

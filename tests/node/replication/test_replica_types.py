@@ -115,9 +115,9 @@ HANDSHAKES = {
 
 
 @pytest.mark.parametrize("writes_first", [False, True])
-@pytest.mark.parametrize(("handshake", "is_tool"), HANDSHAKES.values(), ids=HANDSHAKES)
+@pytest.mark.parametrize(("handshake", "is_reader"), HANDSHAKES.values(), ids=HANDSHAKES)
 def test_a_tool_and_the_added_types_do_not_exclude_each_other(
-    bench: ServerHarness, client: HarnessClient, handshake: list[Words], is_tool: bool, writes_first: bool
+    bench: ServerHarness, client: HarnessClient, handshake: list[Words], is_reader: bool, writes_first: bool
 ) -> None:
     reader = bench.connect("10.0.0.2:40000")
     for options in handshake:
@@ -125,7 +125,7 @@ def test_a_tool_and_the_added_types_do_not_exclude_each_other(
     requests = [(reader, ("PSYNC", "?", -1)), (client, DOCUMENT)]
     replies = [sender.ask(*request) for sender, request in (requests[::-1] if writes_first else requests)]
 
-    assert [reply.startswith(b"-") for reply in replies] == [False, not is_tool]
+    assert [reply.startswith(b"-") for reply in replies] == [False, not is_reader]
 
 
 def test_redis_gets_no_snapshot_with_our_vector_sets(bench: ServerHarness, client: HarnessClient) -> None:

@@ -80,7 +80,8 @@ class DiscardedFiles:
         server = self._server
         if self._pending is None or server.replication.state.is_replica:
             return
-        self._was_followed |= any(replica.state is ReplicaState.ONLINE for replica in server.replication.feed.replicas)
+        replicas = server.replication.feed.counted_replicas()
+        self._was_followed |= any(replica.state is ReplicaState.ONLINE for replica in replicas)
         if server.data.history_tracker.is_as_loaded:
             has_won = self._was_followed and not self._can_still_lose()
         else:

@@ -57,7 +57,7 @@ class KnownReplicas:
         address = _address_of(client, announced)
         is_valid = 0 < address[1] < 1 << 16 and address[0].split() == [address[0]] and len(address[0]) < 256
         has_room = address in self.addresses or len(self.addresses) < LISTED_MAX
-        if is_valid and has_room and not announced.is_tool and self._is_trusted(client):
+        if is_valid and has_room and not announced.is_reader and self._is_trusted(client):
             self.addresses[address], self._seen_ms[address] = self._has_requirepass(client), clock.monotonic_ms()
 
     def _is_trusted(self, client: Session) -> bool:
@@ -86,7 +86,7 @@ class KnownReplicas:
         return [
             (cast("Session", replica.session), replica.announced)
             for replica in server.replication.feed.replicas
-            if replica.state is ReplicaState.ONLINE and not replica.announced.is_tool
+            if replica.state is ReplicaState.ONLINE and not replica.announced.is_reader
         ]
 
     def obstacle(self) -> str:
