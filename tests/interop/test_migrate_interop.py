@@ -96,6 +96,23 @@ def test_another_database(pair: tuple[Server, Server]) -> None:
     assert source.call("EXISTS", "k") == 1
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize(("database", "password"), [(20, "secret"), (0, "mistyped")])
+def test_migrate_with_a_refused_database_or_password_changes_nothing_at_the_target(
+    alone: tuple[RealRedis, OurNode], database: int, password: str, in_transaction: bool
+) -> None:
+    with RealRedis(requirepass="secret") as target, alone[1].raw() as source, target.raw() as check:
+        check.call("AUTH", "secret")
+        check.call("SET", "order", "real")
+        source.call("MSET", "first", "1", "order", "test")
+        source.call("MIGRATE", "127.0.0.1", target.port, "first", 0, 30_000, "AUTH", "secret")  # Now it is logged in.
+        if in_transaction:
+            source.call("MULTI")
+        reply = source.ask("MIGRATE", "127.0.0.1", target.port, "order", database, 30_000, "REPLACE", "AUTH", password)
+        assert "Target instance replied with error" in str(source.ask("EXEC") if in_transaction else reply)
+        assert (check.call("GET", "order"), source.call("GET", "order")) == (b"real", b"test")
+
+
 def test_authentication(pair: tuple[Server, Server]) -> None:
     source, _ = pair
     target_class = RealRedis if source.kind == "ours" else OurNode
@@ -221,15 +238,20 @@ def hang_up(sock: socket.socket, number: int) -> None:
 
 
 def hang_up_once(sock: socket.socket, number: int) -> None:
-    sock.recv(65536)
-    if number:
-        sock.sendall(b"+OK\r\n+OK\r\n")
+    (answer_select_and_one_key if number else hang_up)(sock, number)
+
+
+def answer_select_and_one_key(sock: socket.socket, number: int) -> None:
+    received = sock.recv(65536)
+    sock.sendall(b"+OK\r\n")
+    if b"RESTORE" not in received:
+        sock.recv(65536)
+    sock.sendall(b"+OK\r\n")
 
 
 def acknowledge_one(sock: socket.socket, number: int) -> None:
     """Answer SELECT and the first key, then close the sending side. Unread data would reset the connection."""
-    sock.recv(65536)
-    sock.sendall(b"+OK\r\n+OK\r\n")
+    answer_select_and_one_key(sock, number)
     sock.shutdown(socket.SHUT_WR)
     silence(sock, number)
 

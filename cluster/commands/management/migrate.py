@@ -288,7 +288,10 @@ def _delete_accepted(client: Session, migration: Migration, moved: _Slice) -> No
 
 
 def _preamble(migration: Migration, selected_database: int | None) -> list[list[bytes]]:
-    """Return the commands to send before the first RESTORE."""
+    """Return the commands that the target must accept before it gets any key.
+
+    Redis sends them together with the keys. After a refused SELECT 20, RESTORE … REPLACE then overwrites database 0.
+    """
     commands: list[list[bytes]] = []
     if migration.credentials:
         commands.append([b"AUTH", *migration.credentials])
@@ -337,32 +340,31 @@ def _exchange(connections: MigrateConnections, migration: Migration, moving: _Sl
     except OSError:
         return _Outcome(errors.MIGRATE_CONNECTING)
     preamble = _preamble(migration, connection.selected_database)
-    try:
-        connection.send(b"".join(map(bulk_array, preamble)) + moving.data, timeout_ms)
-    except OSError as failure:
-        connections.close(*target)
-        return _Outcome(errors.MIGRATE_WRITING, may_retry=not isinstance(failure, TimeoutError))
     refusal: bytes | None = None
-    acknowledged = 0
+    acknowledged, io_error = 0, errors.MIGRATE_WRITING
     try:
-        for _ in preamble:
-            reply = connection.read_line(timeout_ms)
-            if reply.startswith(b"-") and refusal is None:
-                refusal = reply[1:]
-        is_preamble_refused = refusal is not None
+        connection.send(b"".join(map(bulk_array, preamble)), timeout_ms)
+        io_error = errors.MIGRATE_READING
+        for reply in [connection.read_line(timeout_ms) for _ in preamble]:
+            if reply.startswith(b"-"):
+                connections.close(*target)
+                return _Outcome(_refused_by_target(reply[1:]))
+        io_error = errors.MIGRATE_WRITING
+        connection.send(moving.data, timeout_ms)
+        io_error = errors.MIGRATE_READING
         for key in moving.keys:
             reply = connection.read_line(timeout_ms)
             acknowledged += 1
-            if reply.startswith(b"-") and not is_preamble_refused and migration.tries_again(key):
-                moving.to_repeat.append(key)
-            elif reply.startswith(b"-") or is_preamble_refused:
-                refusal = refusal or reply[1:]
-            else:
+            if not reply.startswith(b"-"):
                 moving.accepted.append(key)
+            elif migration.tries_again(key):
+                moving.to_repeat.append(key)
+            else:
+                refusal = refusal or reply[1:]
     except OSError as failure:
         connections.close(*target)
         if refusal is None:
-            return _Outcome(errors.MIGRATE_READING, not acknowledged and not isinstance(failure, TimeoutError))
+            return _Outcome(io_error, not acknowledged and not isinstance(failure, TimeoutError))
         return _Outcome(_refused_by_target(refusal))
     connection.selected_database = migration.database if refusal is None else None
     return _Outcome(None if refusal is None else _refused_by_target(refusal))
@@ -386,10 +388,8 @@ class _SlicedMigration:
         self._refusal: bytes | None = None
         """The target's first error."""
         self._preamble_answers = 0
-        """The number of answers that are not for a key."""
+        """The number of answers that must come before any key is sent."""
         self._is_finished = False
-        self._is_shut_out = False
-        """True if the target has refused the login or the database."""
         self._in_pieces = client.server.cluster is not None
         """True while the target is thought to take large values in pieces."""
         self._blocked = BlockedState("migrate", None, lambda: None)
@@ -411,8 +411,14 @@ class _SlicedMigration:
     def connected(self, selected_database: int | None) -> None:
         preamble = _preamble(self._migration, selected_database)
         self._preamble_answers = len(preamble)
-        data = b"".join(map(bulk_array, preamble)) + b"".join([prepared.data for prepared in self._under_way])
-        self._exchange.send(data, len(preamble) + sum([prepared.missing for prepared in self._under_way]))
+        if preamble:
+            self._exchange.send(b"".join(map(bulk_array, preamble)), len(preamble))
+        else:
+            self._send_held()
+
+    def _send_held(self) -> None:
+        data = b"".join([prepared.data for prepared in self._under_way])
+        self._exchange.send(data, sum([prepared.missing for prepared in self._under_way]))
         self._send_more()
 
     def _send_more(self) -> None:
@@ -425,17 +431,14 @@ class _SlicedMigration:
                 self._hold(prepared)
                 self._exchange.send(prepared.data, prepared.missing)
         if not self._under_way:
-            self._exchange.close(None if self._is_shut_out else self._migration.database)
+            self._exchange.close(self._migration.database)
             self._finish(None)
 
     def answered(self, lines: list[bytes]) -> None:
-        position = min(self._preamble_answers, len(lines))
-        self._preamble_answers -= position
-        for line in lines[:position]:
-            if line.startswith(b"-"):
-                self._refusal = self._refusal or line[1:]
-                self._is_shut_out = True
-                self._left.clear()
+        if self._preamble_answers:
+            self._note_preamble(lines)
+            return
+        position = 0
         while position < len(lines) and self._under_way:
             current = self._under_way[0]
             answers = lines[position : position + current.missing]
@@ -450,13 +453,21 @@ class _SlicedMigration:
                 self._conclude(current)
                 self._send_more()
 
+    def _note_preamble(self, lines: list[bytes]) -> None:
+        self._preamble_answers = max(self._preamble_answers - len(lines), 0)
+        if refusals := [line[1:] for line in lines if line.startswith(b"-")]:
+            self._exchange.close(None)
+            self.failed(_refused_by_target(refusals[0]))
+        elif not self._preamble_answers:
+            self._send_held()
+
     def _note_answers(self, current: _Slice, answers: list[bytes]) -> None:
         keys = current.keys[current.answers : current.answers + len(answers)]
         current.answers += len(answers)
         for key, answer in zip(keys, answers, strict=True):
-            if answer.startswith(b"-") and not self._is_shut_out and self._migration.tries_again(key):
+            if answer.startswith(b"-") and self._migration.tries_again(key):
                 self._left.append(key)
-            elif answer.startswith(b"-") or self._is_shut_out:
+            elif answer.startswith(b"-"):
                 self._refusal = self._refusal or answer[1:]
             else:
                 current.accepted.append(key)
@@ -478,7 +489,7 @@ class _SlicedMigration:
             current.accepted = current.keys
         elif outcome != IN_ONE_PIECE:
             self._refusal = self._refusal or outcome
-        elif not self._is_shut_out:
+        else:
             self._in_pieces = False
             self._left += current.keys
         return True
