@@ -205,7 +205,3 @@ class Keyspace:
                 for key, value in values.items():
                     total = xor(total, mix_value(mix(EMPTY_DIGEST, key), value, expires=key in expiries))
         return total
-
-    def flush_all(self) -> int:
-        """Empty every database; return the number of removed keys."""
-        return sum(database.clear() for database in self.databases)

@@ -44,7 +44,8 @@ def test_skipped_checks_and_series_change_no_reply_and_no_count(
     outcomes = []
     for bench in two_benches:
         server, keyspace = bench.server, bench.server.keyspace
-        keyspace.flush_all()
+        for each in keyspace.databases:
+            each.clear()
         reset_statistics(server)
         dirty_before = keyspace.dirty
         client = bench.connect()
@@ -114,7 +115,8 @@ def test_scripts_and_the_masters_stream_run_and_count_as_clients_do(
     outcomes = []
     for bench, perform in zip(three_benches, (_ask, _ask_by_script, _stream), strict=True):
         server, keyspace = bench.server, bench.server.keyspace
-        keyspace.flush_all()
+        for each in keyspace.databases:
+            each.clear()
         reset_statistics(server)
         dirty_before = keyspace.dirty
         bench.clock.per_look_ms = 1

@@ -84,7 +84,8 @@ def loader() -> Iterator[ServerHarness]:
 def load(loader: ServerHarness, data: bytes, *, truncated: bool) -> tuple[LoadResult, bytes]:
     """Load a file. Return the result and the remaining content of the file."""
     server = loader.server
-    server.keyspace.flush_all()
+    for each in server.keyspace.databases:
+        each.clear()
     server.settings.aof_load_truncated = truncated
     server.statistics.internal_errors = 0
     path = Path(server.settings.dir) / "appendonlydir" / "appendonly.aof.1.incr.aof"

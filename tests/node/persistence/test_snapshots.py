@@ -77,7 +77,8 @@ def test_no_client_notices_a_short_load(
         for number in range(3000):
             client.ask("SET", f"key:{number}", "value")
         assert server.saving.save()
-        server.keyspace.flush_all()
+        for each in server.keyspace.databases:
+            each.clear()
         turns_while_loading = 0
 
         async def watch() -> None:

@@ -58,7 +58,8 @@ def benches() -> Iterator[list[ServerHarness]]:
 
 def _observe(bench: ServerHarness, is_careful: bool, listener: str, parts: list[bytes]) -> dict[str, object]:
     server = bench.server
-    server.keyspace.flush_all()
+    for each in server.keyspace.databases:
+        each.clear()
     server.replication.state.failed_command = b""
     client = bench.connect()
     for request in _LISTENERS[listener]:

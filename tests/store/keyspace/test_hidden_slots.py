@@ -134,7 +134,8 @@ def test_hidden_keys_keep_their_times_and_all_others_expire(history: list[Any]) 
                 store(loaded, [key], at_ms)
             keyspace.databases[0].swap_contents(loaded.databases[0])
         elif name == "flush":
-            keyspace.flush_all()
+            for each in keyspace.databases:
+                each.clear()
             models = [{}, {}]
         else:
             keyspace.now_ms += 1
