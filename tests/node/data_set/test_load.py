@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
+import trio
 
+from cluster.node.data_set.load import Load
 from cluster.simulation.machines.node import Configuration, Node
 from tests.node.data_set.safety.harness import Scene
+from tests.support.sessions import ServerHarness
 
 pytestmark = pytest.mark.ci
 
@@ -18,6 +22,21 @@ STOPS: dict[str, Callable[[Node], object]] = {
     "SHUTDOWN SAVE": lambda node: node.request([["SHUTDOWN", "SAVE"]], lambda _replies: None),
 }
 SLOW: Configuration = {"key_load_delay": 20_000}
+
+
+@pytest.mark.parametrize("way", ["file", "socket"])
+def test_load_that_runs_on_after_a_shutdown_request_has_every_key(way: str, tmp_path: Path) -> None:
+    """Its task can run once more before it is cancelled, and its caller then installs what it has loaded."""
+    path = tmp_path / "dump.rdb"
+    path.write_bytes(b"REDIS0010%b\xff%b" % (b"".join(b"\0\4%04d\1v" % key for key in range(5000)), bytes(8)))
+    with ServerHarness() as bench, path.open("rb") as file:
+        server = bench.server
+        load = Load.of_file(server, file, server.loader.sink(server.keyspace), server.loader.policy(), lambda: None)
+        server.exit_requested.set()
+
+        trio.run(lambda: load.read(file) if way == "file" else load.feed(file.read()))
+
+        assert len(server.keyspace.databases[0]) == 5000
 
 
 def stop_during_load(scene: Scene, node: Node, stop: str) -> None:
