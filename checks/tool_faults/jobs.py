@@ -17,7 +17,9 @@ from tests.support.clusters import LONG_NODE_TIMEOUT, SLOTS, key_slot, nodes_see
 from tests.support.restarts import restart_command
 from tests.support.servers import Server
 
-READ_ONLY: Final = frozenset({"check", "info", "watch", "doctor", "history", "monitor", "hotkeys", "lost-writes"})
+READ_ONLY: Final = frozenset(
+    {"check", "compare", "info", "watch", "doctor", "history", "monitor", "hotkeys", "lost-writes"}
+)
 """The commands without a job, which change nothing. The local commands for test servers have none either."""
 
 

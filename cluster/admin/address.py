@@ -34,6 +34,7 @@ class Url(NamedTuple):
     password: str | None
     database: int
     is_tls: bool
+    names_database: bool = False  # It ends with a number, which may be 0.
 
 
 def is_url(text: str) -> bool:
@@ -61,7 +62,8 @@ def parse_url(text: str) -> Url:
         raise UsageError("[ERR] Invalid host or port in the URL. Example: redis://127.0.0.1:7000")
     if database and not (database.isascii() and database.isdecimal() and len(database) < 10):
         raise UsageError("[ERR] Invalid database number in the URL.")
-    return Url(address, _decoded(user), _decoded(password), int(database or 0), _IS_TLS_BY_SCHEME[scheme.lower()])
+    is_tls = _IS_TLS_BY_SCHEME[scheme.lower()]
+    return Url(address, _decoded(user), _decoded(password), int(database or 0), is_tls, bool(database))
 
 
 def _decoded(text: str) -> str | None:

@@ -287,14 +287,25 @@ def _restore_options(parser: argparse.ArgumentParser) -> None:
     users.add_argument("--no-users", action="store_true", help="do not create users")
 
 
+def _source_login_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--from-user", metavar="NAME", help="ACL user at the source")
+    parser.add_argument("--from-pass", metavar="PASSWORD", help="password of the source")
+    parser.add_argument("--from-askpass", action="store_true", help="ask for the password of the source")
+
+
+def _compare_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--replicas", action="store_true", help="with one address: compare each replica with its master"
+    )
+    _source_login_options(parser)
+
+
 def _import_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--from", dest="from_", metavar="SOURCE", help="a server or a node of a cluster: host:port or a URL")
     add("--copy", action="store_true", help="no effect: the source always keeps its keys")
     add("--replace", action="store_true", help="overwrite keys that have a different value on the target")
-    add("--from-user", metavar="NAME", help="ACL user at the source")
-    add("--from-pass", metavar="PASSWORD", help="password of the source")
-    add("--from-askpass", action="store_true", help="ask for the password of the source")
+    _source_login_options(parser)
     add("--all-databases", action="store_true", help="import every database of a single server under its number")
     add("--no-functions", action="store_true", help="do not import function libraries")
     add("--timeout", type=int, default=60_000, metavar="MS", help="timeout for each reply (default 60000)")
@@ -576,6 +587,14 @@ COMMANDS: dict[str, Command] = {
         _import_options,
         more="The source keeps its keys, unlike with redis-cli.",
     ),
+    "compare": Command(
+        "source [target]",
+        "tell whether two data sets are equal, while clients write",
+        "compare 127.0.0.1:6379 127.0.0.1:7000",
+        _compare_options,
+        more="Each side is host:port or the URL of a cluster or a standalone server, and one can be a backup.\n"
+        "Names each key and function library that differs. The exit status is 0 only if all are equal.",
+    ),
     "set-timeout": Command(
         "host:port milliseconds", "set cluster-node-timeout on every node", "set-timeout 127.0.0.1:7000 5000"
     ),
@@ -657,7 +676,7 @@ COMMAND_GROUPS: dict[str, tuple[str, ...]] = {
     "Find out why it is slow": ("slowlog", "hotkeys", "bigkeys"),
     "Move slots": ("reshard", "rebalance"),
     "Repair after a failure": ("fix", "lost-writes"),
-    "Back up and load data": ("backup", "restore", "import"),
+    "Back up and load data": ("backup", "restore", "import", "compare"),
     "Configure all nodes": ("config", "call", "set-timeout", "copy-config"),
     "Restart or stop all nodes": ("rolling-restart", "shutdown"),
     "Run local test servers": ("up", "run", "status", "reset", "down", "record"),

@@ -275,6 +275,15 @@ def run_import(context: Context, arguments: argparse.Namespace) -> bool:
         raise
 
 
+def run_compare(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.comparing.command import compare
+
+    return compare(context, arguments)
+
+
+RUNNERS["compare"] = run_compare  # Each of its URLs has its own login and database.
+
+
 @_runs("watch")
 def run_watch(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.watch.live_model import LiveModel

@@ -20,7 +20,7 @@ class ConnectionState:
 
     def __init__(self) -> None:
         self.to_repeat: dict[bytes, tuple[bytes, ...]] = {}
-        """The commands that give a new connection the same database and name."""
+        """The commands that give a new connection the same database, name and NO-TOUCH mode."""
         self._is_bound = False
         self._is_asking = False
         self._is_in_multi = False
@@ -47,7 +47,7 @@ class ConnectionState:
         if name in _TRANSACTION:
             self._is_watching = name == b"WATCH" or (name == b"MULTI" and self._is_watching)
             self._is_in_multi = name not in (b"EXEC", b"DISCARD") and (name == b"MULTI" or self._is_in_multi)
-        elif (name == b"SELECT" or subcommand == b"SETNAME") and not self._is_in_multi:
-            self.to_repeat[name] = command
+        elif (name == b"SELECT" or subcommand in (b"SETNAME", b"NO-TOUCH")) and not self._is_in_multi:
+            self.to_repeat[name + subcommand] = command
         elif subcommand not in _CLIENT_WITHOUT_STATE:
             self._is_bound = True

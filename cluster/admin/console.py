@@ -90,6 +90,10 @@ class Console:
         """Whether a full-screen view is possible. Textual draws it on standard error."""
         return self.is_terminal and _is_terminal(self.err)
 
+    @property
+    def has_json(self) -> bool:
+        return self._json_stream is not None
+
     def use_json(self) -> None:
         """Keep standard output for the document that ``finish`` prints."""
         self._json_stream, self.out = self.out, self.err

@@ -53,6 +53,8 @@ def _missing_partner(name: str, option: Option, arguments: argparse.Namespace) -
         return "" if is_given or {"REDISCLI_AUTH", "VALKEYCLI_AUTH"} & os.environ.keys() else "a password"
     if option.flag in _NEEDS_TLS and name == "import" and _TLS_URL.match(arguments.from_ or ""):
         return ""
+    if option.flag in _NEEDS_TLS and name == "compare" and any(map(_TLS_URL.match, arguments.words)):
+        return ""
     partner = (_NEEDS_TLS | _NEEDS.get(name, {})).get(option.flag, "")
     return "" if getattr(arguments, partner.removeprefix("--").replace("-", "_"), False) else partner
 

@@ -18,6 +18,7 @@ from typing import Final, Generic, TypeAlias, TypeVar
 from cluster.admin.address import Address
 from cluster.admin.connection import ErrorReply, Reply, call, exchange
 from cluster.admin.errors import AdminError, Refused, ReplyError
+from cluster.admin.loading.equality import value_mismatch
 from cluster.admin.loading.key_router import Command, KeyRouter, Request, Work
 from cluster.admin.loading.payloads import (
     FOOTER_BYTES,
@@ -27,7 +28,6 @@ from cluster.admin.loading.payloads import (
     chunk_command,
     entry_of,
     is_plain,
-    is_same_value,
     module_of,
     sealed,
     single_keys,
@@ -48,6 +48,8 @@ T = TypeVar("T")
 _UNFINISHED_MS: Final = 70_368_744_177_001
 BATCH_KEYS: Final = 1024
 BATCH_BYTES: Final = 1 << 20
+GUESSED_BYTES: Final = 1 << 14
+"""The size of a key at a server that refuses MEMORY USAGE."""
 _SLOWEST_BYTES_PER_S: Final = 1 << 20
 _LIMITS: Final = {"proto-max-bulk-len": 512 << 20, "client-query-buffer-limit": 1 << 30}
 """The defaults, for a target that refuses CONFIG."""
@@ -321,7 +323,7 @@ class KeyLoader:
             if payload is None or expire_ms == -2:
                 states.append(Presence.ABSENT)
             else:
-                is_same = abs(expire_ms - (entry.expire_ms or -1)) <= tolerance_ms and is_same_value(
+                is_same = abs(expire_ms - (entry.expire_ms or -1)) <= tolerance_ms and not value_mismatch(
                     entry, entry_of(entry.database, entry.key, payload, None), now_ms
                 )
                 states.append(Presence.SAME if is_same else Presence.DIFFERENT)

@@ -28,7 +28,7 @@ from cluster.store.keyspace.producers import PRODUCERS_GROUP
 from cluster.store.keyspace.sets import SetValue
 from cluster.store.keyspace.sorted_sets import SortedSetValue
 from cluster.store.keyspace.streams import StreamValue
-from cluster.store.persistence.added_types import added_type_in, added_type_of, module_id_in
+from cluster.store.persistence.added_types import added_type_in, module_id_in
 from cluster.store.persistence.aof_base_writer import commands_of
 from cluster.store.persistence.chunks import chunk_command
 from cluster.store.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of, with_checksum
@@ -66,7 +66,6 @@ _REQUEST_ROOM: Final = 1 << 16
 """The part of the query buffer that is left for the other words of a request, and for the next request."""
 _STRING_CHUNK_BYTES: Final = 1 << 19
 _WORDS_PER_ELEMENT: Final = {b"RPUSH": 1, b"SADD": 1, b"HMSET": 2, b"ZADD": 2}
-_CLOCK_ERROR_MS: Final = 5000
 _COMPRESSED_STRING: Final = b"\0\xc3"
 
 
@@ -114,7 +113,7 @@ class Format:
             # A node passes version 11 on as it is, which a replica of Redis 7.0 cannot read. It converts later ones.
             version = REDIS_8_VERSION if code == RdbType.STREAM_LISTPACKS_3 else version
             if code not in _FIRST_VERSIONS:
-                _decoded(entry)
+                decoded(entry)
         if version in self.versions:
             return sealed(entry.body, version)
         value = self._value(entry)
@@ -128,15 +127,15 @@ class Format:
         return is_stream and not self.is_hashslot and (PRODUCERS_GROUP in entry.body or RELEASED in entry.body)
 
     def _value(self, entry: Entry) -> Any:
-        value = _decoded(entry)
-        return value if self.is_hashslot else _without_records(value)
+        value = decoded(entry)
+        return value if self.is_hashslot else without_records(value)
 
     def changes(self, entry: Entry) -> Iterator[str]:
         """Yield the differences that clients of the target see in a value, as the ends of sentences."""
         is_converted = entry.body[0] not in _FIRST_VERSIONS and _lowest_version(entry) not in self.versions
         if self.is_hashslot or not (is_converted or self._has_reserved_names(entry)) or module_of(entry):
             return
-        value = _decoded(entry)
+        value = decoded(entry)
         groups = value.groups if isinstance(value, StreamValue) else {}
         if PRODUCERS_GROUP in groups:
             yield "without the records of its idempotent producers"
@@ -151,7 +150,7 @@ class Format:
     def check(self, entry: Entry) -> None:
         """Raise CannotHold unless the target can store the value. Only the target knows whether it has a module."""
         if self.is_hashslot and entry.body[0] == RdbType.MODULE_2:
-            _decoded(entry)
+            decoded(entry)
         if not self.fits(entry.key, len(self.payload(entry))):
             for _ in self.chunked_commands(entry):
                 pass
@@ -248,7 +247,7 @@ def has_expired(entry: Entry, now_ms: int) -> bool:
     if entry.body[0] not in _EXPIRING_HASH_TYPES:
         return False
     try:
-        value = _decoded(entry)
+        value = decoded(entry)
     except CannotHold:
         return False
     return (
@@ -263,7 +262,7 @@ def shape_of(entry: Entry) -> Shape:
         return Shape("string", len(entry.body))
     if lacking_feature(code, entry.version) or (module_of(entry) and not added_type_in(entry.body)):
         return Shape("other", entry.size)
-    value = _decoded(entry, accepts_damage=True)
+    value = decoded(entry, accepts_damage=True)
     match value:
         case bytes() | int():
             return Shape("string", len(value) if isinstance(value, bytes) else 0)
@@ -293,7 +292,8 @@ def shape_of(entry: Entry) -> Shape:
     return Shape("other", value.memory_bytes(0))
 
 
-def _decoded(entry: Entry, *, accepts_damage: bool = False) -> Any:
+def decoded(entry: Entry, *, accepts_damage: bool = False) -> Any:
+    """Return the value of an entry. Raises CannotHold."""
     if lacking := lacking_feature(entry.body[0], entry.version):
         raise CannotHold(lacking)
     try:
@@ -303,7 +303,7 @@ def _decoded(entry: Entry, *, accepts_damage: bool = False) -> Any:
         raise CannotHold(f"a value of type {entry.body[0]} in RDB version {entry.version} ({cause})") from None
 
 
-def _without_records(value: Any) -> Any:
+def without_records(value: Any) -> Any:
     """Remove what only Hashslot hides in a stream. Released entries keep their consumer, so that they stay pending."""
     if isinstance(value, StreamValue):
         value.groups.pop(PRODUCERS_GROUP, None)
@@ -311,25 +311,3 @@ def _without_records(value: Any) -> Any:
             if RELEASED in group.consumers and not len(group.consumers[RELEASED].pending):
                 del group.consumers[RELEASED]
     return value
-
-
-def is_same_value(first: Entry, second: Entry, now_ms: int) -> bool:
-    """Return whether clients see no difference between two values, whatever their encodings."""
-    try:
-        return first.body == second.body or _content(_decoded(first), now_ms) == _content(_decoded(second), now_ms)
-    except CannotHold:
-        return False
-
-
-def _content(value: Any, now_ms: int) -> object:
-    if isinstance(value, HashValue):
-        times = value.times if isinstance(value, ExpiringHash) else {}
-        fields = ((field, text, times.get(field)) for field, text in value.fields.items())
-        return "hash", {row for row in fields if row[2] is None or row[2] > now_ms + _CLOCK_ERROR_MS}
-    if isinstance(value, SetValue):
-        return "set", set(value)
-    if isinstance(value, SortedSetValue):
-        return "zset", dict(value.scores.items())
-    if added_type_of(value) is not None:
-        return value.mix_into_digest(bytes(20))
-    return list(commands_of(b"", _without_records(value), None))

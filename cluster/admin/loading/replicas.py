@@ -31,13 +31,13 @@ class Replica:
 
 def open_target(context: Context, contact: Address) -> KeyRouter:
     """Connect to a target. Only a cluster and a plain port lead to a new master, so any other must keep its process."""
-    router = _open_router(context, contact)
+    router = open_router(context, contact)
     if not (router.is_cluster or has_plain_port(router.contact_info)):
         router.stay_with_process()
     return router
 
 
-def _open_router(context: Context, contact: Address) -> KeyRouter:
+def open_router(context: Context, contact: Address) -> KeyRouter:
     """Connect to a server. A plain port hides the replicas, so prefer the client port of its master."""
     router = KeyRouter(context, contact, context.credentials)
     port = router.contact_info.get(_CLIENT_PORT_FIELD, "")

@@ -21,9 +21,14 @@ def key_counts(info: str) -> dict[int, int]:
     return {int(index): int(count) for index, count in _KEYSPACE_LINE.findall(info)}
 
 
+def databases_in(info: Mapping[str, str]) -> dict[int, int]:
+    """Do the same as ``key_counts`` for the fields of INFO."""
+    return key_counts("\n".join(f"{name}:{text}" for name, text in info.items() if name[:2] == "db"))
+
+
 def total_keys(info: Mapping[str, str]) -> int:
     """Return the number of keys in all databases, from the fields of INFO."""
-    return sum(key_counts("\n".join(f"{name}:{text}" for name, text in info.items() if name[:2] == "db")).values())
+    return sum(databases_in(info).values())
 
 
 def database_count(node: ClusterNode) -> int:

@@ -105,7 +105,7 @@ def read_users(link: Link) -> dict[str, str]:
 
 def users_of(lines: Iterable[bytes]) -> dict[str, str]:
     """Return the rules of each user from the lines of ACL LIST."""
-    parts = [_text(line).removeprefix("user ").partition(" ") for line in lines]
+    parts = [text_of(line).removeprefix("user ").partition(" ") for line in lines]
     return {name: rules for name, _, rules in parts}
 
 
@@ -114,7 +114,7 @@ def read_categories(link: Link) -> dict[str, frozenset[str]]:
     names = call_keys(link, "ACL", "CAT")
     replies = call_each(link, [("ACL", "CAT", name) for name in names])
     return {
-        _text(name): frozenset(map(_text, reply))
+        text_of(name): frozenset(map(text_of, reply))
         for name, reply in zip(names, replies, strict=True)
         if isinstance(reply, list)
     }
@@ -182,9 +182,11 @@ def _text_pairs(reply: Reply) -> dict[str, str]:
     A password that the node hides from this user is left out, so that no command compares or copies the placeholder.
     """
     pairs = zip(reply[::2], reply[1::2], strict=False) if isinstance(reply, list) else ()
-    texts = {_text(name): _text(value) for name, value in pairs if isinstance(name, bytes) and isinstance(value, bytes)}
+    texts = {
+        text_of(name): text_of(value) for name, value in pairs if isinstance(name, bytes) and isinstance(value, bytes)
+    }
     return {name: text for name, text in texts.items() if text != "(redacted)"}
 
 
-def _text(word: bytes) -> str:
+def text_of(word: bytes) -> str:
     return word.decode("utf-8", "surrogateescape")

@@ -6,7 +6,8 @@ import struct
 
 import pytest
 
-from cluster.admin.loading.payloads import Format, entry_of, is_same_value, sealed
+from cluster.admin.loading.equality import value_mismatch
+from cluster.admin.loading.payloads import Format, entry_of, sealed
 from cluster.base.errors import RdbError
 from cluster.store.persistence.aof_base_writer import commands_of
 from cluster.store.persistence.dump_payload import dump, restore
@@ -92,7 +93,7 @@ def test_the_cli_writes_the_encoding_that_all_servers_read() -> None:
     payload = Format(frozenset({10, 14}), False, 1 << 20, 1 << 20).payload(entry)
 
     assert payload == sealed(OF_VALKEY_JSON)
-    assert is_same_value(entry, entry_of(0, b"k", payload, None), 0)
+    assert not value_mismatch(entry, entry_of(0, b"k", payload, None), 0)
 
 
 def test_a_file_with_indexes_of_redis_loads_and_names_them() -> None:

@@ -1,0 +1,6 @@
+"""``compare``, which tells whether two data sets are equal while clients write. It only reads.
+
+``command`` opens the two ``sides`` and reports the result. ``scan`` looks each key of either side up in the other, and
+collects the ones that disagree. ``suspects`` looks at these again, because a client may just have written them.
+``lookups`` sends the commands, and ``loading/equality.py`` decides whether two values are equal.
+"""

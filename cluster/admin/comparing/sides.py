@@ -1,0 +1,225 @@
+"""The things that ``compare`` can read: a cluster or a standalone server, one node of a shard, and a backup."""
+
+from __future__ import annotations
+
+import contextlib
+import sqlite3
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Final, Protocol, TypeAlias, cast
+
+from cluster.admin.address import Address
+from cluster.admin.comparing.lookups import Replies, look_up, receive, send
+from cluster.admin.connection import call, exchange, is_error
+from cluster.admin.errors import Refused, ReplyError
+from cluster.admin.loading.key_loader import GUESSED_BYTES, bounded
+from cluster.admin.loading.key_names import KeyNames
+from cluster.admin.loading.key_router import Command, KeyRouter, Work
+from cluster.admin.loading.restore_files import RestoreFiles
+from cluster.admin.loading.selection import scan
+from cluster.admin.nodes.copy_checks import Survey, require_data_server, survey
+from cluster.admin.nodes.databases import databases_in
+from cluster.admin.nodes.node_config import read_libraries_if_any, text_of
+from cluster.admin.nodes.versions import release
+from cluster.base.clock import unix_ms
+
+State: TypeAlias = tuple[bytes | None, int]
+"""The replies to DUMP and PEXPIRETIME."""
+States: TypeAlias = dict[bytes, State]
+Libraries: TypeAlias = dict[str, set[str | None]]
+"""The versions of each library's code. None stands for a master that lacks the library."""
+ABSENT: Final[State] = None, -2
+_READ: Final = ((b"DUMP",), (b"PEXPIRETIME",))
+_READ_BEFORE_7: Final = ((b"DUMP",), (b"PTTL",))
+_EXISTS: Final = ((b"EXISTS",),)
+_SIZE: Final = ((b"MEMORY", b"USAGE"),)
+_NO_DATABASE: Final = ("ERR DB index is out of range", "ERR SELECT is not allowed")
+
+
+class Side(Protocol):
+    """A data set in which keys can be looked up."""
+
+    name: str
+    surveys: Sequence[Survey]
+
+    def read(self, database: int, keys: Sequence[bytes], meanwhile: Work | None = None) -> States:
+        """Return the state of each key. ``meanwhile`` is called once, so that two sides are read at the same time."""
+
+    def sizes(self, database: int, keys: Sequence[bytes]) -> list[int]:
+        """Return about the number of bytes that reading each key takes."""
+
+    def lacking(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
+        """Return those of the keys that do not exist."""
+
+    def libraries(self) -> Libraries:
+        """Return the function libraries."""
+
+
+def read_both(one: Side, other: Side, database: int, keys: Sequence[bytes]) -> tuple[States, States]:
+    """Read two sides at the same time, so that a key which changes all the time has a chance to agree."""
+    others: States = {}
+    return one.read(database, keys, lambda: others.update(other.read(database, keys))), others
+
+
+class Servers:
+    """The masters of a cluster, or a standalone server, as clients see them.
+
+    With ``only_database``, that database takes the place of database 0, and there is no other.
+    """
+
+    def __init__(self, router: KeyRouter, nodes: Sequence[Address], only_database: int | None = None) -> None:
+        self.name = str(router.contact)
+        self.router = router
+        self.surveys: Sequence[Survey] = [survey(router.link(address, may_load=True)) for address in nodes]
+        for node in self.surveys:
+            require_data_server(node)
+        self._has_deadlines = all(release(node.info) >= (7, 0) for node in self.surveys)
+        self._only_database = only_database
+        self._has_database: dict[int, bool] = {0: True}
+        self._tells_sizes = True
+        if only_database and not self._has(only_database):
+            raise Refused(f"[ERR] {self.name} has no database {only_database}.")
+        self.key_count = sum(count for node in self.surveys for count in self._databases(node).values())
+
+    def _databases(self, node: Survey) -> dict[int, int]:
+        counts = databases_in(node.info)
+        return {0: 0} | counts if self._only_database is None else {0: counts.get(self._only_database, 0)}
+
+    def _index(self, database: int) -> int:
+        return self._only_database or database
+
+    def _has(self, index: int) -> bool:
+        """Return whether the servers have a database. Redis Cluster has only database 0."""
+        if index not in self._has_database:
+            with contextlib.closing(self.router.new_link(self.surveys[0].address)) as link:
+                reply = exchange(link, "SELECT", index)
+            self._has_database[index] = not any(is_error(reply, text) for text in _NO_DATABASE)
+        return self._has_database[index]
+
+    def names(self) -> Iterator[tuple[int, list[bytes]]]:
+        """Yield the names of all keys in batches, each with its database. A key can come twice."""
+        for node in self.surveys:
+            for database in self._databases(node):
+                for keys in filter(None, scan(self.router, node.address, self._index(database))):
+                    yield database, list(dict.fromkeys(keys))
+
+    def read(self, database: int, keys: Sequence[bytes], meanwhile: Work | None = None) -> States:
+        if self._has_deadlines:
+            return cast(States, self._ask(database, _READ, keys, ABSENT, meanwhile))
+        found, now_ms = self._ask(database, _READ_BEFORE_7, keys, ABSENT, meanwhile), unix_ms()
+        return {key: (payload, left if left < 0 else now_ms + left) for key, (payload, left) in found.items()}
+
+    def sizes(self, database: int, keys: Sequence[bytes]) -> list[int]:
+        if self._tells_sizes:
+            try:
+                found = self._ask(database, _SIZE, keys, (0,))
+                return [found[key][0] or 0 for key in keys]
+            except ReplyError:
+                self._tells_sizes = False
+        return [GUESSED_BYTES] * len(keys)
+
+    def lacking(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
+        return [key for key, (count,) in self._ask(database, _EXISTS, keys, (0,)).items() if not count]
+
+    def _ask(
+        self,
+        database: int,
+        verbs: Sequence[Command],
+        keys: Sequence[bytes],
+        if_absent: tuple[object, ...],
+        meanwhile: Work | None = None,
+    ) -> Replies:
+        if self._has(index := self._index(database)):
+            found = self._look_up(index, verbs, keys, meanwhile)
+            return found if len(found) == len(keys) else dict.fromkeys(keys, if_absent) | found
+        if meanwhile is not None:
+            meanwhile()
+        return dict.fromkeys(keys, if_absent)
+
+    def _look_up(self, index: int, verbs: Sequence[Command], keys: Sequence[bytes], meanwhile: Work | None) -> Replies:
+        return look_up(self.router, index, verbs, keys, meanwhile)
+
+    def libraries(self) -> Libraries:
+        read = self.router.context.read_with_retries
+        tables = [read(read_libraries_if_any, self.router.link(node.address)) for node in self.surveys]
+        return {name: {table.get(name) for table in tables} for name in set().union(*tables)}
+
+
+class Node(Servers):
+    """One master or replica. A key for which it redirects counts as absent."""
+
+    def __init__(self, router: KeyRouter, address: Address, only_database: int | None) -> None:
+        super().__init__(router, [address], only_database)
+        self.name, self._address = str(address), address
+        if router.is_cluster and self.surveys[0].info["role"] != "master":
+            call(router.link(address), "READONLY")
+
+    def _look_up(self, index: int, verbs: Sequence[Command], keys: Sequence[bytes], meanwhile: Work | None) -> Replies:
+        send(link := self.router.link(self._address, index), verbs, keys)
+        if meanwhile is not None:
+            meanwhile()
+        found, errors = receive(link, len(verbs), keys, self.router.timeout_s)
+        for text in map(str, errors):
+            if not text.startswith(("MOVED ", "ASK ")):
+                raise ReplyError(self._address, text)
+        return found
+
+
+class Backup:
+    """The keys that ``restore`` would load from some files. It reads only the keys that it was told to ``keep``."""
+
+    surveys: Sequence[Survey] = ()
+
+    def __init__(self, name: str, files: RestoreFiles, only_database: int | None) -> None:
+        self.name = name
+        self._files = files
+        self._only_database = only_database
+        self._names = KeyNames()
+        self._kept = sqlite3.connect("")  # A temporary file, of which little is in memory.
+        self._kept.execute("CREATE TABLE kept (db, key, payload, expire_ms, PRIMARY KEY (db, key))")
+        files.open()
+        files.verify(lambda _done: None)
+        self.key_count = sum(map(len, files.scan_files(lambda _done: None)))
+
+    def close(self) -> None:
+        self._kept.close()
+
+    def states(self) -> Iterator[tuple[int, States]]:
+        """Yield all keys in batches, each with its database. ``lacking`` knows the keys that were yielded."""
+        add = self._names.add
+        for portion in filter(None, self._files.entries(lambda _done: None)):
+            entries = [entry for _, entry in portion]
+            if self._only_database in (None, entries[0].database):
+                database = entries[0].database if self._only_database is None else 0
+                footer = entries[0].version.to_bytes(10, "little")  # Its checksum is zero.
+                for batch in bounded(entries, [entry.size for entry in entries]):
+                    for entry in batch:
+                        add(database, entry.key)
+                    yield (
+                        database,
+                        {e.key: (e.body + footer, -1 if e.expire_ms is None else e.expire_ms) for e in batch},
+                    )
+
+    def keep(self, database: int, states: Iterable[tuple[bytes, State]]) -> None:
+        try:
+            rows = ((database, key, *state) for key, state in states)
+            self._kept.executemany("INSERT OR REPLACE INTO kept VALUES (?, ?, ?, ?)", rows)
+        except sqlite3.Error as error:
+            raise Refused(f"[ERR] Cannot write a temporary file: {error}") from None
+
+    def read(self, database: int, keys: Sequence[bytes], meanwhile: Work | None = None) -> States:
+        if meanwhile is not None:
+            meanwhile()
+        return {key: self._row("payload, expire_ms", database, key) or ABSENT for key in keys}
+
+    def sizes(self, database: int, keys: Sequence[bytes]) -> list[int]:
+        return [sum(self._row("length(payload)", database, key) or ()) for key in keys]
+
+    def _row(self, columns: str, database: int, key: bytes) -> Any:
+        return self._kept.execute(f"SELECT {columns} FROM kept WHERE db = ? AND key = ?", (database, key)).fetchone()
+
+    def lacking(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
+        has = self._names.has
+        return [key for key in keys if not has(database, key)]
+
+    def libraries(self) -> Libraries:
+        return {text_of(name): {text_of(code)} for name, code in self._files.libraries.items()}
