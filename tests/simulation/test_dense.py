@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import pytest
 
+from checks.release import steps as release
 from cluster.base.errors import CommandError
 from cluster.simulation.__main__ import parser, script_of
 from cluster.simulation.dense import GENERATORS
+from cluster.simulation.scenarios import GENERATED
 from cluster.simulation.script import perform, run, validate
 from cluster.simulation.world import World
 
@@ -40,6 +42,10 @@ def test_default_failover_behavior_is_in_half_of_the_scripts_and_default_persist
 
     assert len(by_default) == 4
     assert sum("set appendonly no" in steps and "set save" not in " ".join(steps) for steps in by_default) >= 2
+
+
+def test_release_runs_every_generator():
+    assert release.GENERATORS == GENERATED
 
 
 def test_busy_script_makes_a_server_answer_busy_for_its_time():

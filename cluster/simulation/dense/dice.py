@@ -8,7 +8,7 @@ from random import Random
 from typing import Final, TypeAlias
 
 from cluster.simulation.script import steps_in
-from cluster.simulation.tables.setups import COMMON, FILES, default_shares
+from cluster.simulation.tables.setups import COMMON, DEFAULT_FILES, FILES, default_shares
 
 WRITES: Final = "burst 60 20; wait 15..60"
 """A few writes of each client, some of which are in flight at the next step."""
@@ -23,7 +23,7 @@ class Dice(Random):
     def __init__(self, seed: int) -> None:
         super().__init__(f"dense {seed}")
         self.has_default_behavior, has_default_files = default_shares(seed)
-        self.files = "rare-snapshots" if has_default_files else self.one(*_OTHER_FILES)
+        self.files = DEFAULT_FILES if has_default_files else self.one(*_OTHER_FILES)
         """The name of a row in the table ``FILES``."""
 
     @property

@@ -47,6 +47,7 @@ FILES: Final = {
     "rare-snapshots": Setup("set appendonly no", "files snapshots"),
     "no-files": Setup("set appendonly no; set save ''", weight=1.5),
 }
+DEFAULT_FILES: Final = "rare-snapshots"
 
 OPTIONS: Final = {
     "small-backlog": Setup("set repl-backlog-size 16kb"),

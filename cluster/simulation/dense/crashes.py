@@ -1,0 +1,62 @@
+"""A master ``m`` of an ordinary shard crashes, falls silent, or only seems to. ``r`` is its replica."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.simulation.dense.dice import CRASH, WRITES, Dice
+
+_TIMEOUTS: Final = (
+    "set cluster-node-timeout 1000",
+    "set cluster-node-timeout 2000",
+    "set cluster-node-timeout 2000; set cluster-silence-timeout 500",
+)
+_LAGS: Final = (
+    "cut m r both|outbound|inbound",
+    "hold-back m stream 50..900",
+    "freeze r 100..900",
+    "busy-script r 100..900",
+    f"{CRASH}|stop r; start r; until r ready|received|in-sync",
+    "new-history m; until r received|loading 1200",
+    "add-proxy m; reset-links m every",
+    "reset-links m bus|data",
+    "slow-down 20|40",
+)
+_OUTAGES: Final = (
+    "kill m",
+    "kill m",
+    "kill m; wait 5..450; remove-address m",
+    "crash-later m 0..12 process",
+    "terminate m",
+    "cut-power m",
+    "partition|mute|freeze m",
+    "end-proxy m",
+    "end-proxy m; wait 0..300; remove-address m",
+    "reject m both|inbound|drop; reset-links m every 50|100",
+    "cut m any-master any-node both|outbound|inbound",
+)
+_RETURNS: Final = (
+    "repair-network; cut m r; thaw m; start m",
+    "repair-network; cut m any-master; thaw m; start m",
+    "repair-network; thaw m; start m",
+    f"{CRASH} r; start r; start m",
+)
+
+
+def crashes(dice: Dice) -> Iterator[str]:
+    yield dice.settings(dice.one(*("hashslot",) * 7, "redis"))
+    yield f"{dice.one(*_TIMEOUTS)}; set cluster-blacklist-ttl 8"
+    yield dice.maybe(0.3, "buffers 512", "load-time 100", "set cluster-crash-timeout 200")
+    yield dice.one("cluster 2 1 1", "cluster 2 1 1", "cluster 2 1 1", "cluster 3 1 1")
+    yield dice.replica_quorum("shard0")
+    yield f"{dice.clients()}; call-operator"
+    for _ in range(2):
+        yield f"name master0 =m; name replica0 =r; {WRITES}"
+        yield (forget := dice.maybe(0.2, "send m CLUSTER FORGET id:r"))
+        yield dice.maybe(0.5, *(f"{lag}; {WRITES}" for lag in _LAGS))
+        yield dice.one(*_OUTAGES)
+        yield dice.one("wait 0..700", "until r master 3500", "until r master 3500; burst 300 150; wait 300")
+        yield dice.maybe(0.6, *(f"{each}; burst 2000 500; wait 300|2000" for each in _RETURNS))
+        yield "end-faults; introduce nodes" * bool(forget)
+        yield "heal"
