@@ -8,6 +8,11 @@ mutations chaos: MINUTES = 10
 simulate: $(VENV)/.development  ## simulate clusters with random faults; MINUTES=5 SEED=0
 	$(BIN)/python -m cluster.simulation --for $(MINUTES) --seed $(SEED)
 
+generators: MINUTES = 10
+# Run each generator of the simulator, as a release does; MINUTES=10 of CPU time each, SEED=0, ONLY=dense-restarts
+generators: $(VENV)/.development
+	nice $(BIN)/python -m checks.generators --minutes $(MINUTES) --seed $(SEED) $(ONLY)
+
 # Simulate lasting faults, restarts and restores, and compare with the tables.
 fault-matrix: $(VENV)/.development
 	$(BIN)/python -m checks.fault_matrix
@@ -54,6 +59,11 @@ conditions: $(VENV)/.testing
 # List the data-safety branches that no simulator seed takes; SEEDS=3000
 branches: $(VENV)/.development
 	$(BIN)/python -m checks.branches $(SEED) $$(($(SEED) + $(SEEDS))) $(addprefix --jobs ,$(filter-out auto,$(JOBS)))
+
+clauses: MINUTES = 1
+# Count how often each data-safety clause decides in the dense generators; MINUTES=1 of CPU time each
+clauses: $(VENV)/.development
+	nice $(BIN)/python -m checks.clauses --minutes $(MINUTES) --seed $(SEED) $(ONLY)
 
 # Count the known bugs of client libraries that simulated tests find.
 known-bugs: $(VENV)/.testing

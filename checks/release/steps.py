@@ -52,6 +52,12 @@ _TEST_GROUPS: Final = {
 }
 """The command for each directory of tests that has a step of its own."""
 _CHAOS_SETUPS: Final = "shard-none durable ordinary mixed"
+GENERATORS: Final = (
+    *("random", "dense-restarts", "dense-replacements", "dense-crashes", "dense-atomic-migrations"),
+    *("dense-key-migrations", "dense-sentinels", "dense-passwords", "dense-durable"),
+)
+"""The generators of the simulator. It cannot be imported here, because ``--list`` runs without the dependencies."""
+_GENERATOR_CPU_MINUTES: Final = 10
 _MUTATION_PARTS: Final = 3
 _SLOW_CLUSTER_FILES: Final = {
     "04": "'cluster/04*'",
@@ -81,6 +87,12 @@ def _mutations(part: int) -> Step:
     names = f"{_PYTHON} -m tests.simulation.mutations --list | awk 'NR % {_MUTATION_PARTS} == {part} {{ print $1 }}'"
     command = f'make mutations ONLY="$({names} | xargs)"'
     return Step(f"mutations-{part + 1}", command, ("tests/simulation/mutations/", SIMULATOR), has_timeouts=False)
+
+
+def _generator(name: str, seed: int) -> Step:
+    command = f"{_PYTHON} -m checks.generators --minutes {_GENERATOR_CPU_MINUTES} --seed {seed} {name}"
+    reads = (SIMULATOR, "checks/generators.py", "docs/reference/known-issues.md")
+    return Step(f"simulate-{name.removeprefix('dense-')}", command, reads, has_timeouts=False)
 
 
 def _redis_suites(name: str, files: str) -> Step:
@@ -138,7 +150,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         _redis_suites("cluster", _OTHER_CLUSTER_FILES),
         *(_redis_suites(f"cluster-{number}", files) for number, files in _SLOW_CLUSTER_FILES.items()),
         *(_mutations(part) for part in range(_MUTATION_PARTS)),
-        Step("simulate", f"make simulate MINUTES={minutes:g} SEED={seed}", (SIMULATOR,), has_timeouts=False),
+        *(_generator(name, seed) for name in GENERATORS),
         Step("fault-matrix", "make fault-matrix", ("checks/fault_matrix/",), has_timeouts=False),
         Step("models", ".ci/install-packages spin && checks/models/verify", ("checks/models/",), has_timeouts=False),
         _cross_wheel("wheel-musl", "x86_64-linux-musl", "musllinux*_x86_64"),

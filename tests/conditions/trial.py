@@ -33,7 +33,7 @@ class _Run(NamedTuple):
     duration_s: float
 
 
-class _Importer(importlib.machinery.SourceFileLoader):
+class Importer(importlib.machinery.SourceFileLoader):
     """The finder and loader of one module, which it prepares for the switch."""
 
     def __init__(self, path: str, switch: Switch) -> None:
@@ -54,7 +54,7 @@ class Trial:
     def __init__(self, tests: Mapping[str, Sequence[str]]) -> None:
         self._tests, self._pid = tests, os.getpid()
         self.switch = Switch()
-        sys.meta_path[:0] = [_Importer(path, self.switch) for path in tests]
+        sys.meta_path[:0] = [Importer(path, self.switch) for path in tests]
         self.mutants = [Mutant(number, change) for number in range(len(self.switch.conditions)) for change in Change]
         self.survivors: list[Mutant] = []
 

@@ -6,6 +6,7 @@
 Each row of :data:`MUTATIONS`, collected from ``subjects/``, replaces a piece of source with a wrong one. The command
 applies one row at a time to a copy of the package, and runs seeds until a check fails or time runs out. A row that
 names a test runs that test instead. Limits are in CPU time, so that a busy machine finds as much as an idle one.
+``search`` measures how soon the dense generators find a row without its script.
 """
 
 import importlib

@@ -16,37 +16,55 @@ import signal
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor, as_completed
 from pathlib import Path
 
 from cluster.simulation import __main__ as simulator
+from cluster.simulation.script import Script, steps_in
+from cluster.simulation.shrinking import failure_of
 from cluster.simulation.system.hashes import fix_hashes
 from tests.simulation.mutations import MUTATIONS, ROOT, Mutation
 
 FIRST_SHARE = 0.4
 """The part of the time for the scenario that is tried first."""
+SCRIPT = "script"
+"""The file with a row's own script. A failure names it as its scenario."""
+SCRIPT_SHARE = 0.05
 TIME_IS_OVER = (-signal.SIGXCPU, -signal.SIGKILL)
 """The exit codes of a simulator that has used all its time."""
-OPTIONS = ["--runs-to-shorten", "0", "--compatible-with", "redis-7.0"]
+MODE = "redis-7.0"
+OPTIONS = ["--runs-to-shorten", "0", "--compatible-with", MODE]
 FAILED_SEED = re.compile(r"seed (\d+), scenario ([\w-]+):")
 FAILED_TEST = "FAILED "
 BROKEN_CODE = re.compile(r"\b(Name|UnboundLocal|Attribute|Import|ModuleNotFound|Syntax)Error\b")
 """The errors of an outdated row, such as one whose replacement uses a name that has been renamed since."""
 
 
-def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
-    """Run seeds or a test with this mutation. Return the failure, or nothing, and the seconds that it took."""
+@contextlib.contextmanager
+def mutant(mutation: Mutation) -> Iterator[str]:
+    """Yield a directory with a copy of the package that has the mutation."""
     with tempfile.TemporaryDirectory(prefix="hashslot-mutation-") as directory:
         # The bytecode saves seconds. Its temporary files, which other processes write, can vanish during the copy.
         shutil.copytree(ROOT / "cluster", Path(directory, "cluster"), ignore=shutil.ignore_patterns("*.pyc.*"))
         mutation.apply(Path(directory))
-        began_s = _child_seconds()
+        yield directory
+
+
+def find(mutation: Mutation, seconds: float) -> tuple[str, float]:
+    """Run the test or the scripts of a mutation. Return the failure, or nothing, and the seconds that it took."""
+    with mutant(mutation) as directory:
+        began_s = child_seconds()
         if mutation.test:
             failure = _run_test(Path(directory), mutation.test)
+        elif mutation.script:
+            Path(directory, SCRIPT).write_text(mutation.script)
+            failure = _simulate(directory, seconds * SCRIPT_SHARE, "--story", SCRIPT, str(mutation.seed))
+            failure = failure or _simulate(directory, seconds * (1 - SCRIPT_SHARE), "--scenario", mutation.scenario)
         else:
             failure = _simulate(directory, seconds * FIRST_SHARE, "--scenario", mutation.scenario, str(mutation.seed))
             failure = failure or _simulate(directory, seconds * (1 - FIRST_SHARE))
-        return failure, _child_seconds() - began_s
+        return failure, child_seconds() - began_s
 
 
 def objection(mutation: Mutation, failure: str) -> str:
@@ -60,7 +78,10 @@ def objection(mutation: Mutation, failure: str) -> str:
         return "the simulator has ended without a failed seed"
     if BROKEN_CODE.search(failure):
         return "the mutated code cannot run"
-    passes = _passes(named[1], named[2]) if named else not _run_test(ROOT, mutation.test)
+    if named and named[2] == SCRIPT:
+        passes = failure_of(Script(int(named[1]), steps_in(mutation.script), {"compatible_with": MODE})) is None
+    else:
+        passes = _passes(named[1], named[2]) if named else not _run_test(ROOT, mutation.test)
     return "" if passes else "this run fails without the mutation too"
 
 
@@ -92,18 +113,26 @@ def _failure(ended: subprocess.CompletedProcess[str], lines: list[str]) -> str:
     return lines[-1] if lines else f"exit code {ended.returncode}, {ended.stderr[-300:]!r}"
 
 
-def _child_seconds() -> float:
+def child_seconds() -> float:
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return used.ru_utime + used.ru_stime
 
 
 def _simulate(directory: str, seconds: float, *options: str) -> str:
     """Run seeds with the package in ``directory`` for a time. Return the failure, or nothing."""
+    ended = run_simulator(directory, seconds, "--for", "1e9", *options)
+    if ended.returncode in TIME_IS_OVER:
+        return ""
+    return _failure(ended, [line for line in ended.stdout.splitlines() if FAILED_SEED.match(line)])
+
+
+def run_simulator(directory: str, seconds: float, *options: str) -> subprocess.CompletedProcess[str]:
+    """Run the simulator of the package in ``directory`` for at most this CPU time."""
     limit_s = round(seconds) + 1
-    command = [sys.executable, "-m", "cluster.simulation", *OPTIONS, "--for", "1e9", *options]
+    command = [sys.executable, "-m", "cluster.simulation", *OPTIONS, *options]
     # The copy comes first in sys.path, because it is in the current directory.
     environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    ended = subprocess.run(
+    return subprocess.run(
         ["sh", "-c", f'ulimit -t {limit_s}; exec "$@"', "sh", *command],
         cwd=directory,
         env=environment,
@@ -111,9 +140,6 @@ def _simulate(directory: str, seconds: float, *options: str) -> str:
         text=True,
         check=False,
     )
-    if ended.returncode in TIME_IS_OVER:
-        return ""
-    return _failure(ended, [line for line in ended.stdout.splitlines() if FAILED_SEED.match(line)])
 
 
 def main(arguments: list[str]) -> int:
@@ -141,7 +167,7 @@ def main(arguments: list[str]) -> int:
                     missed.append(mutation.name)
                 elif (named := FAILED_SEED.match(failure)) and named.groups() != (
                     str(mutation.seed),
-                    mutation.scenario,
+                    SCRIPT if mutation.script else mutation.scenario,
                 ):
                     moved.append(f'{mutation.name:32} "{named[2]}", {named[1]}')
                 print(f"{mutation.name:32} {took_s:6.0f} s  {failure}", flush=True)

@@ -20,6 +20,8 @@ class Mutation:
     """The first seed of that scenario. Name one that finds the error; if it stops doing so, later ones follow."""
     test: str = ""
     """The id of a test that runs instead of the seeds, for an error that needs an exact order of events."""
+    script: str = ""
+    """A shrunk script that runs first, from ``seed``. If it no longer finds the error, the scenario follows."""
 
     def apply(self, root: Path) -> None:
         """Change the file below ``root``. Raises ValueError if the source has changed so that the row fits no more."""
