@@ -89,7 +89,7 @@ def test_a_listener_that_was_closed_for_a_pause_still_demands_tls(monkeypatch: p
     lease = lease_port()
     settings = Settings(bind=["127.0.0.1"], tls_port=lease.port)
     (listener,) = listen_on_tls(settings, Log(settings))
-    with PausedListener(listener).resume(1) as resumed:
+    with PausedListener(listener).resume(settings) as resumed:
         assert isinstance(resumed, TlsListener) and resumed is not listener
         assert resumed.getsockname() == ("127.0.0.1", lease.port)
     lease.release()

@@ -175,7 +175,7 @@ class SettingsListeners:
         sockets = self._open_listeners(changed)
         if sockets is None:
             for listener in previous:
-                reactor.acceptor.listen(listener.resume(settings.tcp_backlog))
+                reactor.acceptor.listen(listener.resume(settings))
             raise ConfigError(refusal)
         for sock in sockets:
             reactor.acceptor.listen(sock)

@@ -248,7 +248,7 @@ class Faults:
     def heal(self) -> None:
         server = self._server
         for listener in self._listeners:
-            server.reactor.acceptor.listen(listener.resume(server.settings.tcp_backlog))
+            server.reactor.acceptor.listen(listener.resume(server.settings))
         self._listeners.clear()
         if server.bus is not None:
             server.bus.dialer.refused_ports = frozenset()

@@ -303,7 +303,7 @@ class Admission:
         server = self._server
         while self._listeners:
             try:
-                server.reactor.acceptor.listen(self._listeners.pop().resume(server.settings.tcp_backlog))
+                server.reactor.acceptor.listen(self._listeners.pop().resume(server.settings))
             except OSError as failure:
                 server.log.warning(f"Failed listening on cluster-plain-port again: {errors.reason_of(failure)}")
 

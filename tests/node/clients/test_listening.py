@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import select
 import socket
 import stat
 import sys
@@ -10,7 +11,13 @@ from pathlib import Path
 import pytest
 
 from cluster.base.settings import Settings
-from cluster.node.clients.listening import clean_up_after_failure, listen_at_start, listen_on_tcp, remove_unix_socket
+from cluster.node.clients.listening import (
+    PausedListener,
+    clean_up_after_failure,
+    listen_at_start,
+    listen_on_tcp,
+    remove_unix_socket,
+)
 from cluster.node.monitoring.log import Log
 from tests.support.ports import lease_port
 from tests.support.sessions import ServerHarness
@@ -124,3 +131,24 @@ def test_a_failed_server_leaves_the_socket_file_of_a_later_one(short_tmp_path: P
         client.connect(str(path))
         clean_up_after_failure(later, settings)
         assert not path.exists()
+
+
+@pytest.mark.linux
+@pytest.mark.parametrize("directive", ["port", "tls_port", "cluster_plain_port"])
+@pytest.mark.parametrize("was_paused", [False, True])
+def test_tcp_nodelay_and_keepalive_apply_to_a_connection_made_before_the_node_serves(directive, was_paused):
+    lease = lease_port()
+    settings = Settings(**{"bind": ["127.0.0.1"], "port": 0, "tcp_keepalive": 77, directive: lease.port})
+    (listener,) = listen_at_start(settings, Log(settings))
+    if was_paused:
+        paused = PausedListener(listener)
+        settings.tcp_keepalive = 88
+        listener = paused.resume(settings)
+
+    with listener, socket.create_connection(("127.0.0.1", lease.port)):
+        assert select.select([listener], [], [], 30)[0]
+        with listener.accept()[0] as early:
+            assert early.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+            assert early.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+            assert early.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) == settings.tcp_keepalive
+    lease.release()
