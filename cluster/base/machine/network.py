@@ -62,9 +62,9 @@ class Network:
         poll.register(sock, select.POLLOUT)
         return bool(poll.poll(timeout_ms))
 
-    def peek(self, sock: Socket) -> bytes:
-        """Return the next byte that has arrived, below TLS, and leave it there."""
-        return socket.socket.recv(sock, 1, socket.MSG_PEEK)
+    def peek(self, sock: Socket, size: int = 1) -> bytes:
+        """Return the next bytes that have arrived, below TLS, and leave them there."""
+        return socket.socket.recv(sock, size, socket.MSG_PEEK)
 
     def is_in_close_wait(self, sock: Socket) -> bool:
         return system.is_in_close_wait(sock)

@@ -194,10 +194,10 @@ class SimulatedNetwork(Network):
     def wait_for_room(self, sock: Socket, timeout_ms: int) -> bool:
         return self._process.wait_for(_end_of(sock), WRITE, timeout_ms)
 
-    def peek(self, sock: Socket) -> bytes:
+    def peek(self, sock: Socket, size: int = 1) -> bytes:
         if not _end_of(sock).events() & READ:
             raise os_error(errno.EAGAIN)
-        return bytes(_end_of(sock).received[:1])
+        return bytes(_end_of(sock).received[:size])
 
     def is_in_close_wait(self, sock: Socket) -> bool:
         end = _end_of(sock)
