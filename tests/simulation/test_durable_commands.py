@@ -203,3 +203,25 @@ def test_a_slot_that_was_open_before_durable_writes_survives_the_masters_of_both
 
     with pytest.raises(CommandError, match="cannot be migrated key by key"):
         target.command("CLUSTER", "SETSLOT", slot, "MIGRATING", source.node_id, wait_ms=1000)
+
+
+@pytest.mark.ci
+def test_durable_write_waits_for_one_sync_because_master_and_replica_sync_at_the_same_time() -> None:
+    world, sync_ms = started(), 60
+    client = Client(world.nodes[0])
+    for node in world.nodes:
+        node.disk.sync_ms = sync_ms
+
+    assert client.ask(("SET", "key", "value")) == [b"OK"]  # It waits for 100 ms, which is less than two syncs.
+
+
+@pytest.mark.ci
+def test_durable_write_is_not_acknowledged_before_the_sync_of_a_master_that_the_majority_needs() -> None:
+    world = started()
+    master, replica = world.nodes
+    client = Client(master)
+    master.disk.sync_ms = 150
+
+    assert client.ask(("SET", "key", "value")) == []
+    assert replica.server.keyspace.databases[0].exists(b"key")
+    assert client.ask() == [b"OK"]

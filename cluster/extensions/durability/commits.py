@@ -217,6 +217,10 @@ class Commits:
         the write could elect the next master. Unlike in Raft, a sole member commits nothing, because one lost disk
         would lose the write. The lease runs from when the marker was sent, so a delayed acknowledgement cannot extend
         it beyond the time for which the replica withholds its vote.
+
+        The master sends a marker before it syncs it, so that its sync overlaps with those of the replicas (section
+        10.2.1 of the Raft dissertation). If A counted itself at once, B's acknowledgement of 3-41 would commit it.
+        After a power cut, A and C would both lack 3-41, and could elect each other.
         """
         if not self._has_news:
             return

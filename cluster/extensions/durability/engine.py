@@ -5,7 +5,8 @@ iteration with the following steps, whose order ensures that state is stored bef
 
 1. ``commits.request_commit`` if there are replies that need a ticket, then :meth:`Durability.before_saving`.
 2. ``before_sleep`` of the cluster engine, which saves nodes.conf and returns this engine's effects too.
-3. Append the saved position (files.py) to the append-only file if it has changed, and write the file.
+3. On an elected master whose nodes.conf is on disk, ``before_sleep`` of the replication engine, which sends the stream.
+   Then append the saved position (files.py) to the append-only file if it has changed, and write and sync the file.
 4. :meth:`Durability.note_synced_record` if nodes.conf is on disk, :meth:`Durability.after_saving`, and ``before_sleep``
    of the replication engine.
 5. Put the new replies into a queue of held.py, and send those that it releases.
