@@ -19,7 +19,7 @@ from cluster.node.migration.slot_writes import SlotWrites
 from cluster.slots.hashing import key_slot
 from cluster.slots.migration_effects import Link
 from cluster.store.persistence.chunks import CHUNK_BYTES, chunk_command, read_chunk
-from cluster.store.persistence.slot_snapshot import SlotSnapshotRequest, write_slots
+from cluster.store.persistence.slot_snapshot import PAYLOAD_BYTES_MAX, SlotSnapshotRequest, write_slots
 from tests.store.persistence.kernel import with_kernel
 from tests.support.differential.changes import REQUESTS
 from tests.support.sessions import ServerHarness
@@ -240,3 +240,41 @@ def test_chunk_with_a_key_of_another_slot_ends_the_migration(target: Node) -> No
 def test_chunks_are_offered_only_if_the_user_may_run_restore(target: Node, rule: str, is_offered: bool) -> None:
     target.client.pipeline(("ACL", "SETUSER", "mover", *RIGHTS, rule), ("AUTH", "mover", ""))
     assert ImportStream(target.server, target.client.session, target.link).takes_chunks() is is_offered
+
+
+def _snapshot_of(source: Node) -> bytes:
+    snapshot: list[bytes] = []
+    sum(write_slots(source.server.keyspace, SlotSnapshotRequest(SLOT, in_chunks=True), snapshot.append))
+    return b"".join(snapshot)
+
+
+@pytest.mark.ci
+def test_migration_sends_a_medium_hash_and_a_stream_with_pending_entries_as_one_restore_each() -> None:
+    with ServerHarness(enable_debug_command="yes") as first, ServerHarness(enable_debug_command="yes") as second:
+        source, target = Node(first), Node(second)
+        source.client.pipeline(
+            ("HSET", "{t}hash", *(f"{number:020}" for number in range(4000))),
+            ("PEXPIRE", "{t}hash", 5),
+            *(("XADD", "{t}stream", f"{number}-1", "f", "v") for number in range(1, 200)),
+            ("XGROUP", "CREATE", "{t}stream", "g", 0),
+            ("XREADGROUP", "GROUP", "g", "c", "COUNT", 50, "STREAMS", "{t}stream", ">"),
+            ("XDEL", "{t}stream", "3-1"),
+        )
+        snapshot = _snapshot_of(source)
+        assert snapshot.count(b"$7\r\nRESTORE\r\n") == 2 and b"XADD" not in snapshot and b"HMSET" not in snapshot
+
+        second.clock.pass_ms(10)  # Only the source decides that a key has expired.
+        assert target.take(snapshot + encode("PERSIST", "{t}hash")) == ""
+
+        assert target.call("HLEN", "{t}hash") == 2000
+        request = "XINFO", "STREAM", "{t}stream", "FULL", "COUNT", 0
+        assert target.call(*request) == source.call(*request)
+
+
+@pytest.mark.slow
+def test_migration_sends_a_collection_above_the_payload_limit_as_commands(target: Node) -> None:
+    target.client.pipeline(("RPUSH", "{t}list", *["x"] * 100, "y" * PAYLOAD_BYTES_MAX, *["x"] * 100))
+
+    snapshot = _snapshot_of(target)
+
+    assert b"RPUSH" in snapshot and b"RESTORE" not in snapshot
