@@ -32,7 +32,8 @@ from cluster.store.persistence.added_types import added_type_in, module_id_in
 from cluster.store.persistence.aof_base_writer import commands_of
 from cluster.store.persistence.chunks import chunk_command
 from cluster.store.persistence.dump_payload import FOOTER_BYTES, dump, restore, version_of, with_checksum
-from cluster.store.persistence.rdb_cursor import Cursor
+from cluster.store.persistence.expiring_hash_layout import have_all_fields_expired
+from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.store.persistence.rdb_entries import SKIPPED_TYPES, Entry, EntryParser
 from cluster.store.persistence.rdb_format import (
     RDB_VERSION,
@@ -43,6 +44,7 @@ from cluster.store.persistence.rdb_format import (
     lacking_feature,
     module_type_name,
 )
+from cluster.store.persistence.value_reader import is_value_type
 
 __all__ = ["FOOTER_BYTES", "Entry", "EntryParser", "chunk_command", "matcher"]
 
@@ -112,7 +114,7 @@ class Format:
         if self.is_hashslot:
             # A node passes version 11 on as it is, which a replica of Redis 7.0 cannot read. It converts later ones.
             version = REDIS_8_VERSION if code == RdbType.STREAM_LISTPACKS_3 else version
-            if code not in _FIRST_VERSIONS:
+            if code not in _FIRST_VERSIONS and not (code in _EXPIRING_HASH_TYPES and is_value_type(code, version)):
                 decoded(entry)
         if version in self.versions:
             return sealed(entry.body, version)
@@ -244,15 +246,12 @@ def has_expired(entry: Entry, now_ms: int) -> bool:
     """Return whether a key has expired, or all fields of a hash. RESTORE of such a hash deletes the target's key."""
     if entry.expire_ms is not None and entry.expire_ms < now_ms:
         return True
-    if entry.body[0] not in _EXPIRING_HASH_TYPES:
+    if entry.body[0] not in _EXPIRING_HASH_TYPES or not is_value_type(entry.body[0], entry.version):
         return False
     try:
-        value = decoded(entry)
-    except CannotHold:
+        return have_all_fields_expired(entry.body[0], Cursor(entry.body, 1), now_ms)
+    except (RdbError, ShortRead):
         return False
-    return (
-        has_times(value) and len(value.times) == len(value.fields) and all(at < now_ms for _, at in value.times.items())
-    )
 
 
 def shape_of(entry: Entry) -> Shape:

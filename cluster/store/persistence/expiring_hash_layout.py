@@ -35,6 +35,7 @@ from cluster.store.persistence.rdb_writer import string_pieces
 
 _TIME: Final = struct.Struct("<q")
 _REDIS_LATEST_MS: Final = 2**48 - 1
+_DUPLICATE: Final = "Duplicate hash fields detected"
 
 _Fields = Iterator[tuple[bytes, bytes, int | None]]
 """Names, values and expiry times."""
@@ -93,7 +94,7 @@ def read_expiring_hash(code: int, cursor: Cursor, settings: Settings) -> HashVal
     value.is_compact = settings.compat_mode.family is Family.REDIS
     for field, text, at_ms in READERS[code](cursor):
         if not value.put_keeping_time(field, text, settings):
-            raise cursor.error("Duplicate hash fields detected")
+            raise cursor.error(_DUPLICATE)
         if at_ms is not None:
             value.set_expiry(field, at_ms)
     if not len(value):
@@ -102,6 +103,25 @@ def read_expiring_hash(code: int, cursor: Cursor, settings: Settings) -> HashVal
     if isinstance(times, dict):
         value.times = {name: times[name] for name in reversed(list(times))}  # Equal times keep their order.
     return value if len(value.times) else HashValue.of(value.fields, settings)
+
+
+def skip_expiring_hash(code: int, cursor: Cursor) -> tuple[int, int]:
+    """Check such a hash without building it. Return the size of its fields and values, and their number."""
+    fields: set[bytes] = set()
+    size = 0
+    for field, text, _at_ms in READERS[code](cursor):
+        if field in fields:
+            raise cursor.error(_DUPLICATE)
+        fields.add(field)
+        size += len(field) + len(text)
+    if not fields:
+        raise EmptyValue
+    return size, len(fields)
+
+
+def have_all_fields_expired(code: int, cursor: Cursor, now_ms: int) -> bool:
+    """Return whether each field of such a hash has a time before ``now_ms``. Reading stops at the first other one."""
+    return all(at_ms is not None and at_ms < now_ms for _field, _text, at_ms in READERS[code](cursor))
 
 
 # Writing --------------------------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator
+from functools import partial
 from itertools import groupby, repeat
 from operator import attrgetter
 from typing import BinaryIO, Final, NamedTuple
@@ -16,6 +17,7 @@ from cluster.base.errors import RdbError
 from cluster.base.native.rdb_strings import StringEncoding, encode_length, encode_string
 from cluster.base.native.snapshots import cut_entries
 from cluster.store.persistence.chunks import CHUNK_TYPE
+from cluster.store.persistence.expiring_hash_layout import READERS, skip_expiring_hash
 from cluster.store.persistence.hash_templates import TEMPLATE_TYPES, read_fields
 from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.store.persistence.rdb_format import RdbType
@@ -111,6 +113,7 @@ _SKIPPERS: Final[dict[int, Callable[[Cursor], tuple[int, int]]]] = {
     RdbType.ZSET_LISTPACK: _skip_blob,
     RdbType.LIST_QUICKLIST_2: _skip_list,
     RdbType.SET_LISTPACK: _skip_blob,
+    **{code: partial(skip_expiring_hash, code) for code in READERS},
 }
 """The functions that skip a value. Each returns ``size`` and ``members`` of its Entry."""
 SKIPPED_TYPES: Final = frozenset(_SKIPPERS)
