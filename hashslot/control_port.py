@@ -227,7 +227,8 @@ _CONNECTION_COMMANDS: Final[dict[str, Callable[[_Session, list[str]], bytes]]] =
 def _known(name: str) -> str:
     if name not in PORT_COMMANDS:
         close = difflib.get_close_matches(name[:128], PORT_COMMANDS, n=1, cutoff=0.8)
-        advice = f"Did you mean {close[0].upper()}?" if close else "This is the control port; try HELP."
+        is_safe = close and not COMMANDS[close[0]].deletes_data
+        advice = f"Did you mean {close[0].upper()}?" if is_safe else "This is the control port; try HELP."
         raise _Refusal(f"ERR unknown command '{name[:128]}'. {advice}")
     return name
 

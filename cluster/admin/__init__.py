@@ -6,8 +6,9 @@ are ``restore_files.py``, ``payloads.py`` and ``equality.py`` in ``loading/``, w
 - Command line: ``command_table`` declares the commands, ``command_words`` and ``command_line`` parse them, and
   ``commands`` runs them with a ``cli_context``. ``errors``, ``corrections``, ``interrupt`` and ``passwords`` handle
   failures, mistyped addresses, signals and secrets. ``unused_options`` notes options without effect.
+  ``environment`` supplies defaults, and ``contacts`` chooses among several addresses.
 - Connections: ``address``, ``connection``, ``connection_state``, ``tls``, ``open_files``, and ``causes`` of failures.
-- Output: ``console``, ``shared_lines``, ``printable``, ``amounts``.
+- Output: ``console``, ``cluster_table``, ``shared_lines``, ``printable``, ``amounts``.
 - Reading the cluster's state: ``nodes/``.
 - Commands by subject: ``membership/``, ``slots/``, ``backups/``, ``loading/``, ``comparing/``, ``recovery/``,
   ``inspection/``, ``watch/``.

@@ -9,7 +9,7 @@ import socket
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from cluster.admin.errors import UsageError
+from cluster.admin.errors import NotAnAddress, UsageError
 
 # A node's bus listens this far above its client port unless cluster-port or cluster-announce-bus-port say otherwise.
 BUS_PORT_OFFSET = 10000
@@ -86,6 +86,14 @@ def parse_address(text: str) -> Address | None:
     if not colon or not host or port is None:
         return None
     return Address(host, port)
+
+
+def require_address(text: str, redis_cli_error: str) -> Address:
+    """Parse ``host:port``. Raises UsageError."""
+    address = parse_address(text)
+    if address is None:
+        raise NotAnAddress(redis_cli_error, text)
+    return address
 
 
 def parse_port(text: str) -> int | None:

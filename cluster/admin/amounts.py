@@ -1,4 +1,18 @@
-"""Numbers and sizes as short texts."""
+"""Numbers, sizes and lists as short texts."""
+
+from collections.abc import Iterable
+
+from cluster.extensions.history.wording import counted
+
+__all__ = ["counted", "listed", "short_bytes", "short_count"]
+
+
+def listed(items: Iterable[object], most: int = 3) -> str:
+    """Return a text such as ``a, b and c``, or ``a, b, c and 9 more``."""
+    names = list(map(str, items))
+    if len(names) > most + 1:
+        names[most:] = [f"{len(names) - most} more"]
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
 
 
 def short_count(number: int) -> str:

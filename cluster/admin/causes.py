@@ -21,7 +21,9 @@ def likely_cause(error: AdminError, credentials: Credentials) -> str:
     """Return advice on a failure of the first exchange with a node, or nothing for any other failure."""
     if isinstance(error, CannotConnect):
         if error.reason.startswith("SSL_connect") and "alert" not in error.reason:
-            return "This port does not seem to use TLS. Leave out --tls, or give the node's 'tls-port'."
+            return (
+                "This port does not seem to use TLS. Leave out --tls and its variables, or give the node's 'tls-port'."
+            )
         return _BY_REASON.get(error.reason, "")
     if isinstance(error, ConnectionLost):
         return _why_no_reply(error, credentials) if error.is_first_reply else ""

@@ -23,7 +23,7 @@ from cluster.admin.connection import (
     require_node,
 )
 from cluster.admin.console import Console
-from cluster.admin.errors import AdminError, ReplyError
+from cluster.admin.errors import Aborted, AdminError, NotAnAddress, ReplyError
 from cluster.base.clock import monotonic_ms, stand_still
 
 _LOAD_TIMEOUT_MS: Final = 600_000
@@ -33,8 +33,6 @@ _RETRY_COUNT: Final = 150
 _RETRY_PAUSE_S: Final = 0.1
 _CLOSING_ERRORS: Final = ("DENIED", "ERR max number of clients")
 """A node sends these in place of its first reply, and closes the connection."""
-_INVALID_ADDRESS: Final = ("[ERR] Invalid arguments", "Invalid address format")
-"""redis-cli's errors for an argument that is no address."""
 
 T = TypeVar("T")
 
@@ -97,14 +95,15 @@ class Context:
             from cluster.admin.passwords import without_logins  # noqa: PLC0415
 
             text = console.suggestion(without_logins(str(error)))
-            console.error(text)
-            is_about_address = str(error).startswith(_INVALID_ADDRESS) and hasattr(arguments, "correction")
+            shown = console.suggestion(without_logins(error.brief)) if console.is_brief else text
+            (console.complain if console.is_brief and isinstance(error, Aborted) else console.error)(shown)
+            is_about_address = isinstance(error, NotAnAddress) and hasattr(arguments, "correction")
             if (
                 hint := (is_about_address and arguments.correction())
                 or error.hint
                 or likely_cause(error, self.credentials)
             ):
-                console.complain(hint)
+                console.advise(hint)
             failure = text.removeprefix("[ERR] ").removeprefix("*** ")
         except (KeyboardInterrupt, OSError) as error:
             failure = str(error) or "Interrupted."

@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from typing import NoReturn
 
 from cluster import __version__
-from cluster.admin import unused_options
+from cluster.admin import environment, unused_options
 from cluster.admin.command_table import COMMAND_GROUPS, COMMANDS, LOCAL_HOSTS, PROGRAM, TLS_VALUES, common_options
 from cluster.admin.command_words import DASHES, Line, Option, split
 from cluster.base.shell_commands import shell_command
@@ -57,9 +57,31 @@ _CARRIED_TO_FIX = ("search_multiple_owners", "timeout", "pipeline")
 
 _OTHER_NAMES = {
     "failover": "To let a replica take over from its master, use 'switchover'.",
-    "nodes": "To list the nodes, use 'doctor'.",
+    "nodes": "To list the nodes, use 'status'.",
 }
 """Subcommands of CLUSTER that users try here. The most similar name would be the wrong advice."""
+_DELETING_OPTIONS = (
+    "replace",
+    "overwrite",
+    "allow-shrink",
+    "fix-with-unreachable-masters",
+    "fix-with-unreachable-primaries",
+)
+"""These are never suggested for a typo."""
+_ARGUMENT_NAMES = {
+    "host": "the address of a node",
+    "host:port": "the address of a node",
+    "host1:port1": "the addresses of the nodes",
+    "new_host:new_port": "the address of a new node",
+    "source_host:port": "the address of the source",
+    "target_host:port": "the address of a target",
+    "DIR": "a directory",
+    "master": "the master's address or id",
+    "node": "the address or id of the node",
+    "milliseconds": "a number of milliseconds",
+    "seconds": "a number of seconds",
+}
+"""The words for the arguments of the synopses. Any other is called "a" and its name."""
 _FOR_DATA = "To send a Redis command, such as GET or CLUSTER INFO, use redis-cli -c."
 
 
@@ -76,6 +98,7 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         message = re.sub(r"ignored explicit argument .*", "takes no value", message)  # As in --askpass=secret.
+        message = re.sub(r"invalid (?:int|float|_slot_count) value: (.*)", r"\1 is not a valid number", message)
         raise CommandLineError(f"[ERR] {message[:1].upper()}{message[1:]}.")
 
     @property
@@ -114,25 +137,75 @@ def parse(argv: Sequence[str]) -> tuple[str, argparse.Namespace]:
     """Parse the command line. Return the name of the command and its options, with its arguments as ``words``."""
     name, parser, line = _find_command(argv)
     _answer_help_options(argv, line, [name])
+    is_status = name == "status" and _names_a_cluster(argv)
+    if is_status:
+        name, parser, line = "info", _command_parser("info"), _split(argv, "info", _command_parser("info"))
     if name == "call":
         _refuse_split_filter(argv)
     own = _own_options(name, parser, line)
     arguments = _parse_options(parser, own)
-    arguments.words = _with_standard_input(line)
+    arguments.words, arguments.is_of_redis_cli = _with_standard_input(line), line.is_of_redis_cli
+    if is_status:
+        arguments.is_status = True
     if name == "config":
         arguments.action = arguments.words.pop(0).lower() if arguments.words else ""
         if arguments.action not in ("get", "set"):
-            raise CommandLineError(f"[ERR] config needs get or set.\n{_usage(name)}")
+            raise CommandLineError(f"[ERR] config needs get or set.\n{_example(name)}")
+    if not COMMANDS[name].is_local:
+        environment.add_tls(arguments)
     notes = unused_options.notes(name, line.options, _takes_value(parser), arguments)
     notes.append(_note_on_call(line) if name == "call" else "")
     if not COMMANDS[name].is_local:
         notes.append(_use_server_options(name, line, arguments))
+        _use_address_variable(name, arguments)
     if any(notes):
         arguments.note = "\n".join(filter(None, notes))
     arguments.correction = lambda: _correction(argv, line)
     if not COMMANDS[name].takes(len(arguments.words)):
-        raise CommandLineError(f"{_WRONG_COUNT}\n{arguments.correction() or _usage(name)}")
+        if line.is_of_redis_cli:
+            raise CommandLineError(f"{_WRONG_COUNT}\n{arguments.correction() or _usage(name)}")
+        typed = "status" if is_status else name
+        problem = _wrong_count(name, len(arguments.words))
+        raise CommandLineError(f"[ERR] {typed} {problem}.\n{arguments.correction() or _example(name)}")
     return name, arguments
+
+
+def _names_a_cluster(argv: Sequence[str]) -> bool:
+    """Return whether ``status`` is meant for any cluster, and not for the test servers on this machine."""
+    line = split(argv, "status", _OF_REDIS_CLI | _takes_value(_command_parser("info")) | {"--port": True})
+    typed = {option.typed for option in line.options}
+    if "--port" in typed:
+        return False
+    # In a program that ``run`` has started, its own servers come first.
+    has_variable = bool(environment.address()) and "-p" not in typed and "HASHSLOT_PORT" not in os.environ
+    is_remote = any(option.typed == "-h" and option.value not in LOCAL_HOSTS for option in line.options)
+    return len(line.arguments) > 1 or "-u" in typed or is_remote or has_variable
+
+
+def _use_address_variable(name: str, arguments: argparse.Namespace) -> None:
+    if not environment.address() or not environment.lacks_address(name, arguments):
+        return
+    if environment.deletes_data(name, arguments):
+        raise CommandLineError(
+            f"[ERR] This command can delete data, so it needs its address on the command line, and does not use "
+            f"{environment.ADDRESS_VARIABLE}.\n{_example(name)}"
+        )
+    environment.add_address(name, arguments)
+
+
+def _wrong_count(name: str, count: int) -> str:
+    """Return the end of a sentence that names the missing arguments, or says that there are too many."""
+    command = COMMANDS[name]
+    if count > command.at_least:
+        return f"has too many arguments. It takes {command.synopsis or 'none'}"
+    words = ["host"] if command.takes_only_contact else command.synopsis.split()
+    required = [word for word in words if word[0].isalpha() and word not in ("get", "set")]
+    missing = (_ARGUMENT_NAMES.get(word, f"a {word}") for word in required[count : command.at_least])
+    return f"needs {' and '.join(missing)}"
+
+
+def _example(name: str) -> str:
+    return f"Example: {called_name()} {COMMANDS[name].example}"
 
 
 def _find_command(argv: Sequence[str]) -> tuple[str, Parser, Line]:
@@ -245,7 +318,8 @@ def _refuse_unknown(parser: Parser, option: Option, advice: str = "") -> NoRetur
     prefix = "--cluster-" if stem.startswith("cluster-") else "--"
     names = [flag.removeprefix("--") for flag in parser.options if flag.startswith("--")]
     close = difflib.get_close_matches(stem.removeprefix("cluster-"), names, n=1)
-    suggestion = f" Did you mean {prefix}{close[0]}?" if close else ""
+    is_safe = close and (close[0] not in _DELETING_OPTIONS or close[0] == stem.removeprefix("cluster-"))
+    suggestion = f" Did you mean {prefix}{close[0]}?" if is_safe else ""
     if not close:
         typed = re.sub(r"^(-[pPA]).+", r"\1...", typed)  # Other programs take a password as -psecret.
     raise CommandLineError(f"[ERR] Unrecognized arguments: {typed}.{suggestion}{advice}")
@@ -349,13 +423,15 @@ def _usage(name: str) -> str:
 
 
 def _unknown_command(name: str, line: Line | None = None) -> str:
-    close = difflib.get_close_matches(name, [*COMMANDS, "help"], n=1)
-    advice = f"Did you mean '{close[0]}'?" if close else f"Try: {called_name()} help"
+    close = difflib.get_close_matches(name.lower(), [*COMMANDS, "help"], n=1)
+    is_safe = close and (close[0] == "help" or not COMMANDS[close[0]].deletes_data)
+    advice = f"Did you mean '{close[0]}'?" if is_safe else f"Try: {called_name()} help"
     if name.lower() in _OTHER_NAMES:
         advice = _OTHER_NAMES[name.lower()]
-    elif line is not None and not line.is_of_redis_cli:
+    elif line is not None and not line.is_of_redis_cli and not is_safe:
         advice = f"{advice}\n{_FOR_DATA}"
-    return f"Unknown --cluster subcommand '{_without_value(name)}'. {advice}"
+    kind = "Unknown --cluster subcommand" if line is not None and line.is_of_redis_cli else "[ERR] Unknown command"
+    return f"{kind} '{_without_value(name)}'. {advice}"
 
 
 def _without_value(word: str) -> str:
@@ -383,9 +459,11 @@ def overview() -> str:
         f"Usage: {program} [-a <password>] [--user <name>] <command> [options] [arguments]",
         "",
         *_listing(is_local=False),
-        "Pass the address of any working node of the cluster, plus the addresses of any new nodes.",
+        "Pass the address of any node of the cluster, plus the addresses of any new nodes. Of a list such as",
+        f"a:7000,b:7000, the first that answers is used. {environment.ADDRESS_VARIABLE} sets a default.",
         "The options of redis-cli and valkey-cli work too, with their prefix --cluster-.",
         "",
+        f"  {program} status <addr>   show the nodes of a cluster in a table",
         f"  {program} help <command>  show a command's options and an example",
         f"  {program} help testing    list the commands for local test servers and faults",
         f"  {program} up              start a local cluster to try things out",

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 from collections.abc import Callable
 from typing import Any, TypeAlias
 
@@ -47,9 +48,14 @@ class Command:
         at_least: int = 0,
         has_json: bool = True,
         is_local: bool = False,
+        deletes_data: bool = False,
+        contact_index: int = 0,
     ) -> None:
         self.synopsis, self.summary, self.example, self.more = synopsis, summary, example, more
         self.is_local = is_local  # It is about servers that ``up`` started on this machine.
+        self.deletes_data = deletes_data  # It is never suggested for a typo, and needs its address typed.
+        self.contact_index = contact_index  # The argument that is the address of a node of the cluster.
+        self.takes_only_contact = synopsis == _CONTACT
         self._options, self._has_json = options, has_json
         words = ["host", "[port]"] if synopsis == _CONTACT else synopsis.split()
         self.at_least = at_least or sum(word[0].isalpha() for word in words)
@@ -95,8 +101,10 @@ def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
     """
     parser = argparse.ArgumentParser(add_help=False, argument_default=argparse.SUPPRESS)
     general = parser.add_argument_group("all commands")
-    general.add_argument("--yes", action="store_true", help="accept the plan without asking (REDISCLI_CLUSTER_YES=1)")
-    general.add_argument("--verbose", action="store_true", help="print details")
+    general.add_argument(
+        "-y", "--yes", action="store_true", help="accept the plan without asking (REDISCLI_CLUSTER_YES=1)"
+    )
+    general.add_argument("--verbose", action="store_true", help="print details, and redis-cli's lines on a terminal")
     general.add_argument("--no-hints", action="store_true", help="do not suggest next steps")
     group = parser.add_argument_group("connecting")
 
@@ -156,12 +164,18 @@ def _fix_options(parser: argparse.ArgumentParser) -> None:
     _key_options(parser, replace_help="no effect: fix always keeps the value that clients see")
 
 
+def _slot_count(text: str) -> int:
+    if re.fullmatch(r"\d+([-,]\d+)+", text):
+        raise argparse.ArgumentTypeError(f"it takes a number of slots. Instead of it and --from, use --ranges {text}")
+    return int(text)
+
+
 def _reshard_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--from", dest="from_", metavar="NODES", help="source masters: comma-separated ids or host:port, or all"
     )
     parser.add_argument("--to", metavar="NODE", help="target master: id or host:port")
-    parser.add_argument("--slots", type=int, metavar="N", help="number of slots to move")
+    parser.add_argument("--slots", type=_slot_count, metavar="N", help="number of slots to move")
     parser.add_argument("--ranges", metavar="SLOTS", help="slots such as 0-99,120, instead of --slots and --from")
     _move_options(parser)
 
@@ -391,10 +405,14 @@ _NEXT = (
 )
 
 
-def _local(synopsis: str, summary: str, example: str, *options: _AddOptions, more: str = "") -> Command:
+def _local(
+    synopsis: str, summary: str, example: str, *options: _AddOptions, more: str = "", deletes_data: bool = False
+) -> Command:
     """Describe a command for servers on this machine."""
     options = options if _free_port_option in options else (*options, _local_options)
-    return Command(synopsis, summary, example, *options, more=more, has_json=False, is_local=True)
+    return Command(
+        synopsis, summary, example, *options, more=more, has_json=False, is_local=True, deletes_data=deletes_data
+    )
 
 
 COMMANDS: dict[str, Command] = {
@@ -403,6 +421,7 @@ COMMANDS: dict[str, Command] = {
         "create a cluster from empty nodes",
         "create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003 127.0.0.1:7004 127.0.0.1:7005",
         _create_options,
+        at_least=1,
         more="The nodes must run in cluster mode, have no keys or slots, and know only each other. A cluster needs\n"
         "three masters, except that with --replicas 2 or more, one or two are enough and their shards get\n"
         "durable-writes yes. Where possible, replicas are placed on different hosts from their masters.",
@@ -410,7 +429,7 @@ COMMANDS: dict[str, Command] = {
     "check": Command(
         _CONTACT, "check that every slot is covered and all nodes agree", "check 127.0.0.1:7000", _owners_option
     ),
-    "info": Command(_CONTACT, "show keys, slots and replicas of every master", "info 127.0.0.1:7000"),
+    "info": Command(_CONTACT, "show every node with its role, slots, keys and state", "info 127.0.0.1:7000"),
     "watch": Command(
         _CONTACT,
         "show slots, nodes, load and failovers live",
@@ -432,7 +451,7 @@ COMMANDS: dict[str, Command] = {
         "rebalance 127.0.0.1:7000 --use-empty-masters",
         _rebalance_options,
     ),
-    "fix": Command(_CONTACT, "repair open and uncovered slots", "fix 127.0.0.1:7000", _fix_options),
+    "fix": Command(_CONTACT, "repair open and uncovered slots", "fix 127.0.0.1:7000", _fix_options, deletes_data=True),
     "doctor": Command(
         _CONTACT,
         "diagnose problems on every node and suggest fixes",
@@ -469,6 +488,7 @@ COMMANDS: dict[str, Command] = {
         "stop all nodes, preserving their roles and data",
         "shutdown 127.0.0.1:7000 --yes",
         _shutdown_options,
+        deletes_data=True,
         more="Starting the nodes again restores the same cluster. If any node does not respond, cannot save or\n"
         "refuses the command, none is stopped.",
     ),
@@ -531,18 +551,21 @@ COMMANDS: dict[str, Command] = {
         "host:port master",
         "make a node the replica of a master (id or host:port)",
         "replicate 127.0.0.1:7006 127.0.0.1:7000",
+        deletes_data=True,
     ),
     "add-node": Command(
         "new_host:new_port host:port",
         "add an empty node to a cluster, as master or replica",
         "add-node 127.0.0.1:7006 127.0.0.1:7000 --slave",
         _add_node_options,
+        contact_index=1,
     ),
     "del-node": Command(
         "host:port node",
         "remove a node without slots (id or host:port)",
         "del-node 127.0.0.1:7000 127.0.0.1:7006",
         _del_node_options,
+        deletes_data=True,
     ),
     "switchover": Command(
         "host:port [node]",
@@ -557,6 +580,7 @@ COMMANDS: dict[str, Command] = {
         "remove masters or replicas, and regroup the remaining nodes into shards",
         "shrink node-0:6379 node-6 node-7",
         _shrink_options,
+        deletes_data=True,
         more="Identify a member by its cluster-members entry, its host, the first label of that host, or host:port.\n"
         "Afterwards, stop the removed nodes and shorten the list. If interrupted, run the command again.",
     ),
@@ -565,6 +589,7 @@ COMMANDS: dict[str, Command] = {
         "replace the nodes of a cluster without downtime",
         "hand-over 127.0.0.1:7000 127.0.0.1:7001=127.0.0.1:8001",
         _hand_over_options,
+        deletes_data=True,
         more="Migrates a cluster between Hashslot and Redis or Valkey, to a new version, or to new machines. Pass as\n"
         "many new nodes as the cluster has, or old=new for each node to replace. The new nodes must be empty\n"
         "and run in cluster mode. The old ones redirect clients until you stop them.",
@@ -574,6 +599,7 @@ COMMANDS: dict[str, Command] = {
         "load a backup or RDB files into a cluster or a single server",
         "restore 127.0.0.1:7000 backups/monday",
         _restore_options,
+        deletes_data=True,
         at_least=1,
         more="The target can have any number of shards. Files, types and memory are checked before the first write.\n"
         "A target that has other keys needs --missing, --slots, --match or --replace, the last of which asks\n"
@@ -603,6 +629,7 @@ COMMANDS: dict[str, Command] = {
         "send a command to every node",
         "call --only-masters 127.0.0.1:7000 CONFIG GET maxmemory",
         _call_options,
+        deletes_data=True,
         at_least=2,
         more="Within the command, a word such as --x is an option, and is refused if it is unknown. To send it, put\n"
         "-- before the command. Words such as -1 and -c are sent, but after --cluster call, all options of\n"
@@ -624,20 +651,29 @@ COMMANDS: dict[str, Command] = {
         more="The servers keep running until 'down', and running 'up' again restarts any that were killed. Use\n"
         "--port 0 to choose free ports.",
     ),
-    "status": _local("", "show the role of each server", "status --json"),
-    "reset": _local("", "delete all data, clear all faults, and restore the initial roles", "reset"),
-    "down": _local("", "stop the servers", "down"),
+    "status": _local(
+        "",
+        "show the role of each server",
+        "status --json",
+        more="With an address, as in 'status 10.0.0.1:7000', it shows the table of any cluster, and takes the options\n"
+        "of info.",
+    ),
+    "reset": _local("", "delete all data, clear all faults, and restore the initial roles", "reset", deletes_data=True),
+    "down": _local("", "stop the servers", "down", deletes_data=True),
     "kill": _local(
         "[node]",
         "kill a server, as in a crash",
         "kill --key order:17",
         _BY_KEY,
         _UNNOTICED,
+        deletes_data=True,
         more="Identify a node by its port, its address, or the role it started in, such as master-2.",
     ),
     "pause": _local("[node]", "suspend a server, leaving its connections open", "pause 7001", _BY_KEY, _NOTICED),
     "resume": _local("[node]", "resume a paused server", "resume 7001", _STOPPED_BY_KEY),
-    "restart": _local("[node]", "restart a running or killed server", "restart 7001", _STOPPED_BY_KEY),
+    "restart": _local(
+        "[node]", "restart a running or killed server", "restart 7001", _STOPPED_BY_KEY, deletes_data=True
+    ),
     "partition": _local(
         "node,node ...",
         "create a network partition between servers",
@@ -664,7 +700,9 @@ COMMANDS: dict[str, Command] = {
         "milliseconds", "delay the replies to the next commands", "slow-next 2000 --key order:17", *_NEXT
     ),
     "heal": _local("", "clear all faults, without restarting killed servers", "heal"),
-    "advance": _local("seconds", "move the servers' clocks forward, so that keys expire", "advance 3600"),
+    "advance": _local(
+        "seconds", "move the servers' clocks forward, so that keys expire", "advance 3600", deletes_data=True
+    ),
     "record": _local("start|show|stop", "list the commands that clients send", "record show --json"),
 }
 

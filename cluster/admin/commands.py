@@ -12,11 +12,12 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from cluster.admin.address import Address, parse_address, parse_contact
+from cluster.admin.address import Address, parse_address, parse_contact, require_address
 from cluster.admin.cli_context import Context
+from cluster.admin.command_table import COMMANDS
 from cluster.admin.connection import Link, call_text, info_field
 from cluster.admin.console import Console
-from cluster.admin.errors import Refused, ReplyError, UsageError
+from cluster.admin.errors import NotAnAddress, Refused, ReplyError, UsageError
 from cluster.admin.nodes.lookup import without_url
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.admin.nodes.view import (
@@ -56,6 +57,8 @@ def _runs(name: str, *, waits_for_loads: bool = False, takes_addresses: bool = F
         def run(context: Context, arguments: argparse.Namespace) -> bool:
             # A dry run changes nothing.
             context.waits_for_loads = waits_for_loads and not getattr(arguments, "simulate", False)
+            if any("," in word for word in arguments.words[:2]) or name == "create":
+                _choose_contact(context, name, arguments)
             count = len(arguments.words) if takes_addresses else 1
             arguments.words[:count] = [without_url(context, word) for word in arguments.words[:count]]
             return runner(context, arguments)
@@ -64,6 +67,20 @@ def _runs(name: str, *, waits_for_loads: bool = False, takes_addresses: bool = F
         return run
 
     return declare
+
+
+def _choose_contact(context: Context, name: str, arguments: argparse.Namespace) -> None:
+    """Replace a list of addresses by the first that answers. For ``create``, the list names the new nodes."""
+    from cluster.admin.contacts import addresses_in, first_answering
+
+    words, index = arguments.words, COMMANDS[name].contact_index
+    if name == "create":
+        words[:] = [address for word in words for address in addresses_in(word)]
+        return
+    names_its_node = name == "replicate" or (name == "switchover" and len(words) == 1 and not arguments.spread)
+    if names_its_node and len(addresses_in(words[0])) > 1:
+        raise UsageError(f"[ERR] {name} changes the role of the node at its address, so give only one.")
+    words[index] = first_answering(context, words[index])
 
 
 @_runs("create", waits_for_loads=True, takes_addresses=True)
@@ -78,54 +95,31 @@ def run_create(context: Context, arguments: argparse.Namespace) -> bool:
     if created:
         addresses = [address for text in arguments.words if (address := parse_address(text))]
         plain_ports = describe_plain_ports(context, addresses, master_count(len(addresses), arguments.replicas))
-        context.console.hint(_what_to_try(context.console, addresses[0], plain_ports))
+        _announce_cluster(context.console, addresses[0], plain_ports)
     return created
 
 
-def _what_to_try(console: Console, address: Address, plain_ports: list[Address]) -> str:
-    rows = [
-        (shell_command("redis-cli", "-c", "-h", address.host, "-p", address.port), "connect; -c follows redirections"),
-        (cli_command("info", address), "keys, slots and replicas of every master"),
-        (cli_command("check", address), "check that every slot is covered"),
-        (cli_command("reshard", address), "move slots while clients write"),
-    ]
-    if plain_ports:
-        rows = [
-            (redis_cli(plain_ports[0]), "connect to a plain port"),
-            (cli_command("check", address), "the master, and the failures that the shard survives"),
-            (cli_command("restore", address, Placeholder("file")), "load data; see docs/how-to/plain-port.md"),
-        ]
-    completed = [(console.suggestion(command), purpose) for command, purpose in rows]
-    width = max(len(command) for command, _ in completed)
-    return "\nThe cluster is ready. What to try next:\n" + "\n".join(
-        f"  {command:<{width}}   # {purpose}" for command, purpose in completed
-    )
+def _announce_cluster(console: Console, address: Address, plain_ports: list[Address]) -> None:
+    command = shell_command("redis-cli", "-c", "-h", address.host, "-p", address.port)
+    hint = console.suggestion(f" Connect with: {redis_cli(plain_ports[0]) if plain_ports else command}")
+    if console.is_brief:
+        console.conclude(f"The cluster is ready.{hint if console.shows_hints else ''}")
+    else:
+        console.hint(f"\nThe cluster is ready.{hint}")
 
 
 @_runs("check")
 def run_check(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection import check
 
-    view = _load(context, arguments)
-    findings = check.run_check(context, view, arguments.search_multiple_owners)
-    context.console.result({"errors": [text.strip() for text in findings.errors]})
-    report_absent(context, view, given_up=False)
-    if findings.open_slots or findings.uncovered or findings.multiple_owners:
-        hint = check.repair_hint(view)
-    else:
-        hint = f"For the cause and its remedy: {cli_command('doctor', view.contact.address)}"
-    if not findings.is_healthy and not findings.is_one_sided:
-        context.console.hint(f"\n{hint}")
-    return findings.is_healthy
+    return check.run_check(context, _load(context, arguments), arguments.search_multiple_owners).is_healthy
 
 
 @_runs("info")
 def run_info(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.inspection.overview import show_info
 
-    view = _load(context, arguments)
-    show_info(context, view)
-    report_absent(context, view, replicas=False, given_up=False)
+    show_info(context, _load(context, arguments), as_table=context.console.is_brief or hasattr(arguments, "is_status"))
     return True
 
 
@@ -149,6 +143,7 @@ def run_reshard(context: Context, arguments: argparse.Namespace) -> bool:
         arguments.slots, arguments.to, arguments.from_, accept=arguments.yes, ranges=arguments.ranges
     )
     options = _move_options(arguments)
+    request.validate()  # Before any connection, and any warning about it.
     return reshard(context, _load(context, arguments), request, options)
 
 
@@ -509,15 +504,12 @@ def _count(arguments: argparse.Namespace, most: int) -> int:
 def _contact(arguments: argparse.Namespace) -> Address:
     contact = parse_contact(arguments.words)
     if contact is None:
-        raise UsageError(_INVALID_CONTACT)
+        raise NotAnAddress(_INVALID_CONTACT, " ".join(arguments.words))
     return contact
 
 
 def _address(text: str) -> Address:
-    address = parse_address(text)
-    if address is None:
-        raise UsageError(_INVALID_CONTACT)
-    return address
+    return require_address(text, _INVALID_CONTACT)
 
 
 def _wait_ms(arguments: argparse.Namespace) -> int:

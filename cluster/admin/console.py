@@ -1,8 +1,13 @@
 """All output of the CLI, its prompts, and the progress bar.
 
-A terminal gets colours, a progress bar and hints, whereas a pipe gets only redis-cli's lines. Colours and levels follow
-clusterManagerLog in redis-cli.c, which however also colours piped output. Errors and warnings go to standard error,
-except those that redis-cli prints on standard output (shared_lines.py).
+The CLI has two formats. A terminal gets the *brief* one, with the cluster table, progress bars and hints. A pipe,
+``--verbose`` and the spelling ``--cluster create`` get redis-cli's lines, whose colours and levels follow
+clusterManagerLog in redis-cli.c. Errors and warnings go to standard error, except those of redis-cli's lines that it
+prints on standard output (shared_lines.py).
+
+Messages are written once, with redis-cli's markers such as ``[ERR]`` and ``>>>``, which the brief format replaces by
+``error:`` and ``warning:``, or drops. What only redis-cli would print goes through :meth:`Console.step` or
+:meth:`Console.redis_cli_lines`.
 
 Control characters are escaped (printable.py) even for a pipe, which may end at a terminal. Only :meth:`Console.data`
 writes raw bytes to a pipe.
@@ -16,11 +21,13 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Collection, Iterator, Mapping
+import textwrap
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Literal, TextIO, TypeVar
 
 import attrs
 
+from cluster.admin.cluster_table import Line, Tone
 from cluster.admin.command_table import COMMANDS, PROGRAM
 from cluster.admin.errors import Aborted
 from cluster.admin.printable import printable, printable_name
@@ -33,6 +40,9 @@ _RED = "\033[31;1m"
 _GREEN = "\033[32;1m"
 _YELLOW = "\033[33;1m"
 _RESET = "\033[0m"
+_TONES = {Tone.FAINT: "\033[2m", Tone.GOOD: "\033[32m", Tone.WARNING: _YELLOW, Tone.BAD: _RED, Tone.HEADING: "\033[1m"}
+_LABELS = {_RED: "error: ", _YELLOW: "warning: "}
+_MARKER = re.compile(r"^(?:\[(?:ERR|WARNING|OK)\]|\*\*\*(?: ERROR:| WARNING:)?|>>>|Warning:) ", re.MULTILINE)
 _CLEAR_LINE = "\r\033[K"
 _REDRAW_EVERY_MS = 80
 _NARROW_BAR = 10
@@ -57,6 +67,7 @@ class Console:
     carried_options: Mapping[str, str] = attrs.field(factory=dict)  # Further ones, by the suggested command's name.
     client_program: str = "redis-cli"  # The name of the other client in suggested commands.
     is_verbose: bool = False
+    is_called_as_redis_cli: bool = False  # The user has typed --cluster before the command.
     is_quiet: bool = False  # Only warnings, errors and the document of --json are printed.
     follows_redis_cli: bool = True  # redis-cli has the command too, so its lines stay on standard output.
     output_error: OSError | None = None  # Why standard output is discarded, once it cannot be written.
@@ -86,6 +97,16 @@ class Console:
         )
 
     @property
+    def is_brief(self) -> bool:
+        """Whether the output has the brief format, and not redis-cli's lines."""
+        return self.is_terminal and not self.is_verbose and not self.is_called_as_redis_cli
+
+    @property
+    def width(self) -> int:
+        """The number of columns that a table may take. A pipe has no limit."""
+        return shutil.get_terminal_size().columns if self.is_terminal else sys.maxsize
+
+    @property
     def has_screen(self) -> bool:
         """Whether a full-screen view is possible. Textual draws it on standard error."""
         return self.is_terminal and _is_terminal(self.err)
@@ -111,6 +132,20 @@ class Console:
             yield
         finally:
             self.out, self.err, self.progress_stream = usual
+
+    def redis_cli_lines(self) -> contextlib.AbstractContextManager[None]:
+        """Return a block whose output the brief format leaves out. Results and omissions are still recorded."""
+        return self.muted() if self.is_brief else contextlib.nullcontext()
+
+    def step(self, text: str) -> None:
+        """Print redis-cli's announcement of a step, which the brief format leaves out."""
+        with self.redis_cli_lines():
+            self.info(text)
+
+    def conclude(self, text: str) -> None:
+        """Print the line with which a successful command ends in the brief format, where redis-cli has none."""
+        if self.is_brief and not self._omissions:
+            self.ok(text)
 
     def result(self, value: Mapping[str, object]) -> None:
         """Add fields to the document of ``--json``. The fields are printed also if the operation fails later."""
@@ -146,8 +181,10 @@ class Console:
             self.line(text)
 
     def line(self, text: str = "") -> None:
-        """Print an uncoloured line on standard output."""
-        self._print(text, "")
+        """Print a line on standard output as it is, because it can begin with the name of a key."""
+        if not self.is_quiet:
+            self._hide_bar()
+            self._write(printable(text) + "\n", at_once=self.is_terminal)
 
     def data(self, text: str) -> None:
         """Print a line with data that the user has asked for. A pipe gets it byte for byte."""
@@ -156,14 +193,21 @@ class Console:
 
     def part(self, text: str) -> None:
         """Print a part of a line on standard output, and flush it."""
+        if self.is_terminal:
+            self._hide_bar()
         self._write(printable(text), at_once=True)
+
+    def end_dots(self) -> None:
+        """End the line on which redis-cli shows its progress with dots. The brief format has a bar instead."""
+        if not self.is_brief:
+            self.line()
 
     def flush(self) -> None:
         """Flush standard output."""
         self._write("", at_once=True)
 
     def info(self, text: str) -> None:
-        self._print(text, _BOLD)
+        self._print(text, "" if self.is_brief else _BOLD)
 
     def ok(self, text: str) -> None:
         self._print(text, _GREEN)
@@ -181,22 +225,35 @@ class Console:
         """Print a line of a report on standard output, in the colour of a warning or an error."""
         self._print(self.suggestion(text), _RED if is_error else _YELLOW)
 
+    def advise(self, text: str) -> None:
+        """Print the remedy for the preceding error or warning on standard error."""
+        self.complain(textwrap.indent(text, "  ") if self.is_brief else text)
+
+    def table(self, lines: Iterable[Line]) -> None:
+        """Print the lines of the cluster table on standard output."""
+        if self.is_quiet:
+            return
+        self._hide_bar()
+        texts = (
+            "".join(_painted(printable_name(text), _TONES.get(tone, ""), self.has_colours) for text, tone in line)
+            for line in lines
+        )
+        self._write("".join(f"{text}\n" for text in texts), at_once=self.is_terminal)
+
     def _print_problem(self, text: str, colour: str) -> None:
-        if self.follows_redis_cli and is_shared(text):
+        if self.follows_redis_cli and not self.is_brief and is_shared(text):
             self._print(self.suggestion(text), colour)
         else:
-            self._print_to_error(text, colour)
+            self._print_to_error(text, colour, is_problem=True)
 
     def complain(self, text: str) -> None:
         """Print a notice or advice on standard error, without a colour."""
         self._print_to_error(text, "")
 
-    def _print_to_error(self, text: str, colour: str) -> None:
+    def _print_to_error(self, text: str, colour: str, *, is_problem: bool = False) -> None:
         self._hide_bar()
         self._write("", at_once=True)  # Both streams can be the same terminal, so keep the order.
-        text = printable(self.suggestion(text))
-        if colour and self.has_colours and _is_terminal(self.err):
-            text = f"{colour}{text}{_RESET}"
+        text = self._formatted(self.suggestion(text), colour, self.has_colours and _is_terminal(self.err), is_problem)
         try:
             self.err.write(text + "\n")
             self.err.flush()
@@ -232,18 +289,24 @@ class Console:
         self._is_within_line = False
         if not answer:
             self.line()
-            raise Aborted("*** No answer: end of standard input. Nothing was changed.")
+            raise Aborted(
+                "*** No answer: end of standard input. Nothing was changed.",
+                brief="The input ended before an answer. Nothing was changed.",
+            )
         return answer.strip()
 
     def confirm(self, question: str) -> bool:
-        """Ask redis-cli's question for consent. Every answer but ``yes`` means no."""
+        """Ask for consent. As in redis-cli, only ``yes`` gives it, but the brief format also accepts ``y``."""
+        if self.is_brief:
+            return self.ask(f"{question} [y/N] ").lower() in ("y", "yes")
         return self.ask(f"{question} (type 'yes' to accept): ") == "yes"
 
     def progress(self, label: str, total: int) -> ProgressBar:
         """Return a progress bar for long work. Unless it ``replaces_lines``, the caller also prints a line per step."""
         self._hide_bar()
-        replaces_lines = self.is_terminal and self.progress_stream is not None
-        self._bar = ProgressBar(self.progress_stream, label, total, replaces_lines)
+        self._bar = ProgressBar(
+            self.progress_stream, label, total, self.is_brief, lambda: self.is_terminal and self._is_within_line
+        )
         return self._bar
 
     def progress_if_free(self, label: str, total: int) -> ProgressBar:
@@ -263,10 +326,18 @@ class Console:
         if self.is_quiet:
             return
         self._hide_bar()
+        self._write(self._formatted(text, colour, self.has_colours) + "\n", at_once=self.is_terminal)
+
+    def _formatted(self, text: str, colour: str, has_colours: bool, is_problem: bool = False) -> str:
+        """Return a message as it is printed. The brief format labels a problem, also one that has only its marker."""
         text = printable(text)
-        if colour and self.has_colours:
-            text = f"{colour}{text}{_RESET}"
-        self._write(text + "\n", at_once=self.is_terminal)
+        if not self.is_brief:
+            return _painted(text, colour, has_colours)
+        if text.startswith(("[ERR] ", "[WARNING] ", "Warning: ")):
+            is_problem, colour = True, _RED if text.startswith("[ERR] ") else _YELLOW
+        if is_problem:
+            return _painted(_LABELS[colour], colour, has_colours) + _MARKER.sub("", text.strip("\n"))
+        return _painted(_MARKER.sub("", text), colour, has_colours)
 
     def _write(self, text: str, at_once: bool) -> None:
         """Write to standard output. A closed pipe or a full disk must not stop a reshard in the middle."""
@@ -292,7 +363,8 @@ class ProgressBar:
     stream: TextIO | None
     label: str
     total: int
-    replaces_lines: bool  # The bar is on the terminal to which the lines would go.
+    replaces_lines: bool  # The format is the brief one, which has no line for each step.
+    is_covered: Callable[[], bool] = bool  # An unfinished line is in the bar's place.
     _drawn_at_ms: int = -_REDRAW_EVERY_MS
     _is_visible: bool = False
 
@@ -307,6 +379,8 @@ class ProgressBar:
         """Show that ``done`` steps of ``total`` are finished. ``note`` names the present step."""
         now_ms = monotonic_ms()
         if self.stream is None or (now_ms - self._drawn_at_ms < _REDRAW_EVERY_MS and done < self.total):
+            return
+        if self.is_covered():
             return
         self._drawn_at_ms = now_ms
         columns = shutil.get_terminal_size().columns
@@ -336,6 +410,10 @@ def bar_text(label: str, done: int, total: int, note: str, columns: int) -> str:
     if note and len(text) + 2 + len(note) <= columns:
         text += "  " + note
     return text[: max(columns, 0)]
+
+
+def _painted(text: str, colour: str, has_colours: bool) -> str:
+    return f"{colour}{text}{_RESET}" if colour and has_colours else text
 
 
 def _program_to_type() -> str:

@@ -12,7 +12,7 @@ from cluster.admin.passwords import shown_arguments
 from cluster.base.shell_commands import Placeholder, shell_command
 
 _WITH_ONE_ADDRESS = ("call", "config", "set-timeout", "backup", "restore", "lost-writes")
-_FOR_ANY_CLUSTER = {"status": "check", "down": "shutdown", "heal": "fix"}
+_FOR_ANY_CLUSTER = {"status": "status", "heal": "doctor"}
 """The closest command for a cluster that ``up`` has not started."""
 
 
@@ -34,13 +34,13 @@ def correction(program: str, argv: Sequence[str], line: Line) -> str:
 
 
 def _as_addresses(arguments: list[tuple[int, str]], *, only_first: bool) -> dict[int, list[str]]:
-    """Return replacements by position for ``host port``, for a port alone, and for a list with commas."""
+    """Return replacements by position for ``host port``, for a port alone, and for new nodes with commas."""
     changes: dict[int, list[str]] = {}
     for index, (position, word) in enumerate(arguments[:1] if only_first else arguments):
         next_position, following = arguments[index + 1] if arguments[index + 1 :] else (0, "")
         if parse_port(word):
             changes.setdefault(position, [f"127.0.0.1:{word}"])
-        elif "," in word and all(map(parse_address, parts := word.strip(",").split(","))):
+        elif index and "," in word and all(map(parse_address, parts := word.strip(",").split(","))):
             changes[position] = parts
         elif parse_port(following) and _is_host(word):
             changes[position], changes[next_position] = [f"{word}:{following}"], []

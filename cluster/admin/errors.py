@@ -23,11 +23,15 @@ def is_temporary(error_text: str) -> bool:
 
 
 class AdminError(Exception):
-    """A failure that ends an operation. ``hint`` is advice."""
+    """A failure that ends an operation. ``hint`` is advice.
 
-    def __init__(self, message: str, hint: str = "") -> None:
+    If the message is one of redis-cli that does not name the cause well, ``brief`` replaces it in the brief format.
+    """
+
+    def __init__(self, message: str, hint: str = "", *, brief: str = "") -> None:
         super().__init__(message)
         self.hint = hint
+        self.brief = brief or message
 
 
 class Refused(AdminError):
@@ -36,6 +40,14 @@ class Refused(AdminError):
 
 class UsageError(AdminError):
     """A mistake in the arguments."""
+
+
+class NotAnAddress(UsageError):
+    """An argument that must be an address, and is none. ``message`` is redis-cli's."""
+
+    def __init__(self, message: str, word: str) -> None:
+        # A word with a login can have a password, even if it is no URL.
+        super().__init__(message, brief=f"'{word.rpartition('@')[2]}' is not an address such as 127.0.0.1:7000.")
 
 
 class Aborted(AdminError):
@@ -62,6 +74,7 @@ class CannotConnect(NodeError):
 
     def __init__(self, address: Address, reason: str, hint: str = "") -> None:
         super().__init__(address, f"Could not connect to Redis at {address}: {reason}", hint)
+        self.brief = f"Cannot connect to {address}: {reason}"
         self.reason = reason
 
 
@@ -70,6 +83,7 @@ class ConnectionLost(NodeError):
 
     def __init__(self, address: Address, reason: str, *, is_first_reply: bool = False) -> None:
         super().__init__(address, f"Lost the connection to Redis at {address}: {reason}")
+        self.brief = f"Lost the connection to {address}: {reason}"
         self.reason = reason
         self.is_first_reply = is_first_reply
 
@@ -79,6 +93,7 @@ class ReplyError(NodeError):
 
     def __init__(self, address: Address, text: str) -> None:
         super().__init__(address, f"Node {address} replied with error:\n{text}")
+        self.brief = f"{address} replied: {text}"
         self.text = text
         self.reason = text.partition(", with args")[0]
         """The reply without the arguments that the error for an unknown command repeats. They can be passwords."""

@@ -242,6 +242,12 @@ def terminal(world: World) -> None:
     world.user.context.console.is_terminal = True
 
 
+def verbose_terminal(world: World) -> None:
+    """Give the user a terminal that shows redis-cli's lines, with hints."""
+    terminal(world)
+    world.user.context.console.is_verbose = True
+
+
 def ctrl_c(_world: World) -> None:
     signal.raise_signal(signal.SIGINT)
 

@@ -104,7 +104,7 @@ def test_the_spellings_of_valkey_cli(line: str, name: str, value: object) -> Non
         ("restore -p 6400 --check backup", "as an argument, not with -p"),
         ("check -s redis.sock", "as an argument, not with -s"),
         ("--cluster call a:1 SET k -x", "Put -x before --cluster"),
-        ("create a:1 b:1 --cluster-replicas many", "Argument --cluster-replicas: invalid"),
+        ("create a:1 b:1 --cluster-replicas many", "Argument --cluster-replicas: 'many' is not"),
         ("run --sentinal -- true", "Did you mean --sentinel?"),
     ],
 )
@@ -154,6 +154,9 @@ def test_a_local_command_uses_or_refuses_an_option_that_names_a_server(name: str
     for line in ([name, "-p", "6400"], ["-h", "localhost", "-p", "6400", name]):
         assert parse([*line, *words])[1].port == 6400
     for line in ([name, "-h", "other"], ["-u", "redis://localhost:6400", name], [name, "-s", "redis.sock"]):
+        if name == "status" and "-s" not in line:
+            assert parse(line)[1].words in (["other:6379"], ["localhost:6400"])
+            continue
         with pytest.raises(CommandLineError, match="--port N"):
             parse([*line, *words])
 
@@ -186,11 +189,8 @@ def test_an_option_has_its_meaning_in_any_place(line: str, name: str, value: obj
             "add-node ::1:1 localhost:2 --cluster-slave -a (as typed)",
         ),
         ("--cluster create 1 2 3 --cluster-replicas 0", "--cluster create 127.0.0.1:1 127.0.0.1:2 127.0.0.1:3 --cl"),
-        ("create localhost:1,localhost:2", "create localhost:1 localhost:2"),
         ("call localhost 1 SET k 5", "call localhost:1 SET k 5"),
         ("set-timeout localhost 1 5000", "set-timeout localhost:1 5000"),
-        ("status localhost:1", "check localhost:1"),
-        ("status localhost:1", "status --port 1"),
         ("down 1", "down --port 1"),
     ],
 )
@@ -242,7 +242,7 @@ def test_an_option_without_effect_gets_a_note(line: str, note: str | None, monke
     ("words", "advice"),
     [
         ("failover h:1", "'switchover'"),
-        ("NODES h:1", "'doctor'"),
+        ("NODES h:1", "'status'"),
         ("-c get foo", "redis-cli -c"),
         ("-p 1 set a b", "redis-cli -c"),
     ],
@@ -250,3 +250,35 @@ def test_an_option_without_effect_gets_a_note(line: str, note: str | None, monke
 def test_a_redis_command_given_to_the_cli_points_to_the_right_one(words: str, advice: str) -> None:
     with pytest.raises(CommandLineError, match=advice):
         parse(words.split())
+
+
+@pytest.mark.parametrize(
+    ("line", "complaint"),
+    [
+        ("create --replicas 1", "create needs the addresses of the nodes.\nExample: redis-cluster-cli create --rep"),
+        ("check", "check needs the address of a node."),
+        ("replicate a:1", "replicate needs the master's address or id."),
+        ("backup", "backup needs the address of a node and a directory."),
+        ("call a:1", "call needs a command."),
+        ("config get a:1", "config needs a pattern."),
+        ("check a b c", "check has too many arguments."),
+        ("reshard a:1 --slots 0-999", "use --ranges 0-999"),
+    ],
+)
+def test_wrong_arguments_are_named(line: str, complaint: str) -> None:
+    with pytest.raises(CommandLineError) as error:
+        parse(line.split())
+    assert complaint in str(error.value)
+
+
+@pytest.mark.parametrize(
+    "line", ["rese", "reshet", "donw", "fixx", "del-nod a:1", "restor", "restore a:1 b --replicas"]
+)
+def test_typo_gets_no_suggestion_that_deletes_data(line: str) -> None:
+    with pytest.raises(CommandLineError) as error:
+        parse(line.split())
+    assert "Did you mean" not in str(error.value)
+
+
+def test_option_y_accepts_the_plan() -> None:
+    assert parse(["create", "-y", "a:1"])[1].yes

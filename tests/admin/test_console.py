@@ -66,13 +66,33 @@ def test_suggested_commands_can_log_in_and_be_found() -> None:
     assert "else" not in out.getvalue()
 
 
-def test_a_terminal_gets_redis_clis_colours_and_hints() -> None:
+def test_verbose_terminal_gets_redis_clis_colours_and_hints() -> None:
     console, out, _ = given_console(is_terminal=True, has_colours=True)
+    console.is_verbose = True
     error = functools.partial(console.finding, is_error=True)
     for say in (console.info, console.ok, console.finding, error, console.line, console.hint):
         say("x")
 
     assert out.getvalue() == ("\x1b[29;1mx\x1b[0m\n\x1b[32;1mx\x1b[0m\n\x1b[33;1mx\x1b[0m\n\x1b[31;1mx\x1b[0m\nx\nx\n")
+
+
+def test_brief_format_replaces_markers_by_labels_and_drops_steps() -> None:
+    console, out, _ = given_console(is_terminal=True, has_colours=False)
+    console.err = out
+    console.step(">>> Sending CLUSTER MEET")
+    console.info(">>> The plan")
+    console.line("*** a key")
+    console.warn("*** WARNING: Late.")
+    console.error("[ERR] Broken.")
+    console.advise("Repair it.")
+    console.ok("[OK] Done.")
+
+    assert out.getvalue() == "The plan\n*** a key\nwarning: Late.\nerror: Broken.\n  Repair it.\nDone.\n"
+
+
+@pytest.mark.parametrize(("typed", "expected"), [("y\n", True), ("YES\n", True), ("\n", False), ("yesterday\n", False)])
+def test_brief_format_accepts_y_as_consent(typed: str, expected: bool) -> None:
+    assert given_console(is_terminal=True, has_colours=False, answers=typed)[0].confirm("Go?") is expected
 
 
 def test_the_bar_is_gone_before_anything_else_is_printed() -> None:

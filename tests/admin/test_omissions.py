@@ -71,7 +71,7 @@ def test_a_node_that_the_command_does_not_need_is_no_omission(
     status, document, errors = run(*words)
 
     assert (status, document.get("left_out"), document["silent_nodes"]) == (0, None, [REPLICA])
-    assert f"No answer from {REPLICA}" in errors
+    assert f"{REPLICA} does not answer" in errors
 
 
 @pytest.mark.slow
@@ -86,7 +86,7 @@ def test_a_report_names_a_replica_that_the_cluster_has_given_up(
     status, document, errors = run(name, CONTACT)
 
     assert (document.get("left_out"), document["silent_nodes"]) == (None, [REPLICA])
-    assert f"No answer from {REPLICA}" in errors
+    assert f"{REPLICA} does not answer" in errors
     if name == "doctor":
         assert status == 1 and f"{REPLICA} is marked as failed" in document["error"]
 

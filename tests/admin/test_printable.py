@@ -23,7 +23,7 @@ def console_on(screen: io.StringIO, *, is_terminal: bool) -> Console:
 def test_the_console_escapes_all_text(method: str, is_terminal: bool) -> None:
     screen = io.StringIO()
     getattr(console_on(screen, is_terminal=is_terminal), method)(UNSAFE)
-    assert screen.getvalue().rstrip("\n") == ESCAPED
+    assert screen.getvalue().rstrip("\n").removeprefix("error: ").removeprefix("warning: ") == ESCAPED
 
 
 @pytest.mark.parametrize(("is_terminal", "expected"), [(False, UNSAFE), (True, ESCAPED)])

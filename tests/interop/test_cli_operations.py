@@ -450,6 +450,5 @@ def test_creating_on_a_terminal_ends_with_what_to_try_next(kind: Kind) -> None:
 
         shown = text.decode().replace("\r\n", "\n")
         assert "Joining  [" in shown
-        assert "The cluster is ready. What to try next:\n" in shown
-        assert f"  redis-cli -c -h 127.0.0.1 -p {cluster.nodes[0].port} " in shown
+        assert f"The cluster is ready. Connect with: redis-cli -c -h 127.0.0.1 -p {cluster.nodes[0].port}" in shown
         assert all(node.cluster_info()["cluster_state"] == "ok" for node in cluster.nodes)

@@ -5,13 +5,16 @@ Based on clusterManagerShowClusterInfo, clusterManagerCommandCall and cliFormatR
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import ErrorReply, Reply, exchange
+from cluster.admin.console import Console
 from cluster.admin.errors import NodeError
+from cluster.admin.inspection.check_causes import absent_nodes, show_causes
 from cluster.admin.nodes.databases import sum_over_databases
-from cluster.admin.nodes.view import ClusterNode, ClusterView
+from cluster.admin.nodes.members import as_json, read_members, show_members, totals
+from cluster.admin.nodes.view import ClusterNode, ClusterView, report_absent
 from cluster.admin.passwords import shown_command, without_arguments
 from cluster.admin.printable import printable_name
 from cluster.slots.hashing import SLOT_COUNT
@@ -20,32 +23,45 @@ from cluster.slots.hashing import SLOT_COUNT
 _CALL_TIMEOUT_S = 600.0
 
 
-def show_keys(context: Context, view: ClusterView) -> dict[ClusterNode, int]:
-    """Print the number of keys, slots and replicas of each master. Return the numbers of keys."""
-    counts = {node: sum_over_databases(node, "DBSIZE") for node in view.masters}
-    rows = {
-        node: (f"{node.address} ({node.node_id[:8]}...)", str(count), str(len(node.slots)))
-        for node, count in counts.items()
-    }
-    # Only a terminal gets aligned columns. A pipe gets redis-cli's exact spacing.
-    columns = zip(*rows.values(), strict=True)
-    width = [max(map(len, column)) for column in columns] if context.console.is_terminal else [0, 0, 0]
-    for node, (name, keys, slots) in rows.items():
-        context.console.line(
-            f"{name:<{width[0]}} -> {keys:>{width[1]}} keys | {slots:>{width[2]}} slots | {node.replica_count} slaves."
+def show_keys(context: Context, view: ClusterView) -> None:
+    """Print redis-cli's lines with the number of keys, slots and replicas of each master."""
+    _show_key_lines(context.console, _count_keys(view))
+
+
+def _count_keys(view: ClusterView) -> dict[ClusterNode, int]:
+    return {node: sum_over_databases(node, "DBSIZE") for node in view.masters}
+
+
+def _show_key_lines(console: Console, counts: Mapping[ClusterNode, int]) -> None:
+    for node, keys in counts.items():
+        console.line(
+            f"{node.address} ({node.node_id[:8]}...) -> {keys} keys | {len(node.slots)} slots | "
+            f"{node.replica_count} slaves."
         )
     total = sum(counts.values())
-    context.console.ok(f"[OK] {total} keys in {len(counts)} masters.")
-    context.console.line(f"{total / SLOT_COUNT:.2f} keys per slot on average.")
-    return counts
+    console.ok(f"[OK] {total} keys in {len(counts)} masters.")
+    console.line(f"{total / SLOT_COUNT:.2f} keys per slot on average.")
 
 
-def show_info(context: Context, view: ClusterView) -> None:
-    masters = []
-    for node, keys in show_keys(context, view).items():
-        counts = {"keys": keys, "slots": len(node.slots), "replicas": node.replica_count}
-        masters.append({"address": str(node.address), "id": node.node_id, **counts})
-    context.console.result({"masters": masters})
+def show_info(context: Context, view: ClusterView, *, as_table: bool) -> None:
+    """Run the command ``info``, or ``status`` with an address."""
+    console, counts, members = context.console, _count_keys(view), read_members(context, view)
+    masters = [
+        {"address": str(node.address), "id": node.node_id}
+        | {"keys": keys, "slots": len(node.slots), "replicas": node.replica_count}
+        for node, keys in counts.items()
+    ]
+    console.result({"masters": masters, "nodes": list(map(as_json, members))})
+    if as_table:
+        show_members(context, members)
+    else:
+        _show_key_lines(console, counts)
+    with console.redis_cli_lines():
+        report_absent(context, view, replicas=False, given_up=False)
+    if console.is_brief:
+        show_causes(console, absent_nodes(view))
+    if as_table:
+        console.line(f"{totals(members)}.")
 
 
 def call_everywhere(
@@ -53,14 +69,15 @@ def call_everywhere(
 ) -> bool:
     """Send one command to every node that ``is_wanted``, and print the replies. A node that fails is left out."""
     console = context.console
-    console.info(">>> Calling " + " ".join(shown_command(command)))
+    console.step(">>> Calling " + " ".join(shown_command(command)))
     replies: dict[str, str] = {}
     console.result({"replies": replies})
     for node in filter(is_wanted, [*view.nodes, *view.failed_nodes]):
         try:
             reply = exchange(node.link, *command, timeout_s=_CALL_TIMEOUT_S)
         except NodeError as error:
-            console.line(f"{node.address}: Failed!")
+            with console.redis_cli_lines():
+                console.line(f"{node.address}: Failed!")
             console.left_out("node", str(node.address), str(error))
         else:
             text = without_arguments(raw_text(reply), command) if isinstance(reply, ErrorReply) else raw_text(reply)

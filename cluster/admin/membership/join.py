@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from cluster.admin.address import BUS_PORT_OFFSET, resolve_ip
+from cluster.admin.amounts import listed
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import REPLY_TIMEOUT_S, Argument, call, raise_error, read_info
 from cluster.admin.errors import Refused, UsageError
@@ -129,7 +130,8 @@ def wait_for_join(
     The other nodes never do, because they can be of another cluster, or forgotten by now.
     """
     console = context.console
-    console.line("Waiting for the cluster to join")
+    with console.redis_cli_lines():
+        console.line("Waiting for the cluster to join")
     warn_after_ms = _WARN_AFTER_MS + _WARN_AFTER_MS_PER_NODE * len(nodes)
     give_up_after_ms = warn_after_ms * _GIVE_UP_FACTOR
     tables = _Tables(nodes)
@@ -151,7 +153,7 @@ def wait_for_join(
             if waited_ms > warn_after_ms and not has_warned:
                 has_warned = True
                 if not _warn_of_missing_links(context, nodes) and (ignored := next(filter(tables.ignoring, new), None)):
-                    console.line()
+                    console.end_dots()
                     console.complain(f"*** Waiting for all nodes to accept {ignored.address}. {_BLACKLIST_NOTE}")
             if waited_ms // 1000 > seconds:
                 seconds += 1
@@ -172,7 +174,7 @@ def wait_for_join(
         if not joined and ignored is not None:
             seconds = 0
             joined = context.wait_until(has_joined, _BLACKLIST_MS, _POLL_MS, on_wait)
-    console.line()
+    console.end_dots()
     if not joined and ignored is not None:
         raise Refused(
             f"[ERR] The nodes did not join: {ignored.address} reaches nodes that do not accept it.",
@@ -212,7 +214,7 @@ def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> bo
                 missing.setdefault((row.host, row.port, row.bus_port), []).append(node)
     if not missing:
         return False
-    context.console.line()
+    context.console.end_dots()
     lines = [f"Warning: {len(missing)} node(s) may be unreachable"]
     for (host, port, bus_port), seen_from in missing.items():
         if bus_port:
@@ -224,5 +226,10 @@ def _warn_of_missing_links(context: Context, nodes: Sequence[ClusterNode]) -> bo
             "Cluster bus ports must be reachable by every node.\n"
             "Remember that cluster bus ports are different from standard instance ports."
         )
-    context.console.error("\n".join(lines))
+    if context.console.is_brief:
+        ports = listed(f"{host}:{bus_port or port}" for host, port, bus_port in missing)
+        context.console.warn(f"Some nodes cannot reach the cluster bus at {ports}.")
+        context.console.advise("Each node needs its bus port open to the others, besides its client port.")
+    else:
+        context.console.error("\n".join(lines))
     return True

@@ -9,7 +9,10 @@ Based on clusterManagerCommandDeleteNode in redis-cli.c, which handles only reac
 
 from __future__ import annotations
 
+from itertools import product
+
 from cluster.admin.address import Address
+from cluster.admin.amounts import counted
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, Refused
@@ -19,7 +22,9 @@ from cluster.admin.membership.forget import end_subscriptions, forget
 from cluster.admin.membership.read_back import require_forgotten
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.lookup import find_node_id
+from cluster.admin.nodes.members import show_cluster
 from cluster.admin.nodes.node_table import NodeRow
+from cluster.admin.nodes.replica_links import require_no_obstacles
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_nodes
 from cluster.admin.passwords import without_logins
 from cluster.admin.slots.key_migration import MigrationOptions
@@ -35,12 +40,12 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     With ``moving``, the other masters get the node's slots first.
     """
     console = context.console
-    console.info(f">>> Removing node {without_logins(name)} from cluster {contact}")
+    console.step(f">>> Removing node {without_logins(name)} from cluster {contact}")
     view = load_view(context, contact)
     listed, members = _members(view)
     node_id = find_node_id(context, name, list(members.values()), asked=members.values())
     if node_id is None:
-        raise Refused(f"[ERR] No such node ID {name}")
+        raise Refused(f"[ERR] No such node ID {name}", brief=f"The cluster has no node {name}.")
     if moving is not None and view.by_id(node_id) is not None:
         _empty(context, after_open_jobs(context, view, moving), node_id, moving)
         view = load_view(context, contact)
@@ -52,8 +57,11 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
             f"[ERR] Node {name} is still loading its data.", hint="Try again after the load, or stop the node."
         )
     if node is not None and node.slots:
-        console.hint("With --move-slots, the other masters get its slots first.")
-        raise Refused(f"[ERR] Node {node.address} is not empty! Reshard data away and try again.")
+        raise Refused(
+            f"[ERR] Node {node.address} is not empty! Reshard data away and try again.",
+            hint="With --move-slots, the other masters get its slots first." if console.is_terminal else "",
+            brief=f"{node.address} still has {counted(len(node.slots), 'slot')}. Nothing was changed.",
+        )
     for job in jobs_of(view.masters) if node is not None else ():
         if job.is_open and node_id in (job.source_id, job.target_id):
             raise Refused(
@@ -70,13 +78,15 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     masters = [master for master in view.masters if master.node_id in members]
     if not masters and any(other.master_id == node_id for other in members.values()):
         raise Refused(f"[ERR] No other master answers, so the replicas of node {name} would have none.")
-    console.info(">>> Sending CLUSTER FORGET messages to the cluster...")
+    orphans = [other for other in members.values() if other.master_id == node_id]
+    require_no_obstacles(product(orphans, masters))
+    console.step(">>> Sending CLUSTER FORGET messages to the cluster...")
     remove_member(context, masters, node_id)
     outcomes = [_forget(context, other, node_id, masters) for other in console.track("Removing", members.values())]
     if node is None:
         console.warn(f"*** Node {node_id} does not answer, and was not reset. Delete its nodes.conf before it returns.")
     elif all(outcomes):
-        console.info(">>> Sending CLUSTER RESET SOFT to the deleted node.")
+        console.step(">>> Sending CLUSTER RESET SOFT to the deleted node.")
         call(node.link, "CLUSTER", "RESET", "SOFT")
         end_subscriptions(context, node)
     _report_unreachable(
@@ -84,6 +94,9 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     )
     if all(outcomes):
         require_forgotten(context, members.values(), {node_id})
+        if console.is_brief and members:
+            show_cluster(context, load_view(context, next(iter(members.values())).address))
+        console.conclude(f"Removed {node.address if node else without_logins(name)} from the cluster.")
     return all(outcomes)
 
 
@@ -144,7 +157,7 @@ def _forget(context: Context, other: ClusterNode, node_id: str, masters: list[Cl
     try:
         if other.master_id == node_id:
             master = min(masters, key=lambda master: master.replica_count)
-            context.console.info(f">>> {other.address} as replica of {master.address}")
+            context.console.step(f">>> {other.address} as replica of {master.address}")
             call(other.link, "CLUSTER", "REPLICATE", master.node_id)
             master.replica_count += 1
         forget(other, node_id)

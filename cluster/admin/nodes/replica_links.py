@@ -100,6 +100,11 @@ def is_connected(replica: ClusterNode, master: ClusterNode) -> bool:
     info = read_info(replica.link, "replication")
     if info.get("master_link_status") == "up" or info.get("master_sync_in_progress") == "1":
         return True
+    return is_waiting_for_snapshot(replica, master)
+
+
+def is_waiting_for_snapshot(replica: ClusterNode, master: ClusterNode) -> bool:
+    """Return whether the master has accepted the replica, but does not send it the stream of writes yet."""
     # A replica that is online is another one: the nodes of several machines often have the same port.
     waiting = [text for text in read_info(master.link, "replication").values() if ",state=online" not in text]
     ports = (peer_address(replica, [master]).port, read_info(replica.link, "server").get("tcp_port"))

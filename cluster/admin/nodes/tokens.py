@@ -44,7 +44,7 @@ def _demands_token(cluster_info: str) -> bool:
 def require_one_token(context: Context, nodes: Sequence[ClusterNode]) -> None:
     """Raise Refused if their tokens keep two of the nodes apart."""
     for one, other in _kept_apart(nodes):
-        context.console.line()
+        context.console.end_dots()
         raise Refused(
             f"[ERR] {one.address} and {other.address} do not have the same cluster-token.",
             hint="Give all nodes the same token. Redis and Valkey do not support one.",

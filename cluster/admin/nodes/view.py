@@ -17,6 +17,8 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call_optional, call_text, info_field, require_node
 from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, Refused, ReplyError, UnexpectedReply
+from cluster.admin.nodes import absences
+from cluster.admin.nodes.absences import Absence
 from cluster.admin.nodes.node_table import NodeRow, ownership, parse_nodes, slots_text
 from cluster.admin.nodes.published_ports import as_published, may_be_published
 from cluster.admin.open_files import require_open_files
@@ -75,6 +77,13 @@ class ClusterNode:
     def is_master(self) -> bool:
         return not self.is_replica
 
+    def cluster_info_field(self, name: str) -> str | None:
+        """Ask the node for a field of CLUSTER INFO. Return None if it is loading, or the user may not ask."""
+        try:
+            return info_field(call_text(self.link, "CLUSTER", "INFO"), name)
+        except ReplyError:
+            return None
+
 
 @attrs.define
 class ClusterView:
@@ -86,8 +95,20 @@ class ClusterView:
     """The nodes that answered although the cluster marks them as failed. They are not among ``nodes``."""
     absent: list[NodeRow] = attrs.field(factory=list)
     """The nodes that did not answer, as the contact node lists them."""
-    loading_ids: set[str] = attrs.field(factory=set)
-    """The ids of the absent nodes that have answered LOADING."""
+    errors: dict[str, AdminError] = attrs.field(factory=dict)
+    """The failures to load the absent nodes, by their ids."""
+
+    def absence_of(self, row: NodeRow) -> Absence:
+        return Absence.of(self.errors.get(row.node_id))
+
+    def why_absent(self, row: NodeRow) -> str:
+        """Return the end of a sentence about an absent node."""
+        return absences.describe(self.errors.get(row.node_id))
+
+    @property
+    def loading_ids(self) -> set[str]:
+        """The ids of the absent nodes that have answered LOADING."""
+        return {node_id for node_id, error in self.errors.items() if Absence.of(error) is Absence.LOADING}
 
     @property
     def contact(self) -> ClusterNode:
@@ -146,7 +167,7 @@ def require_cluster_mode(link: Link) -> str:
     try:
         info = call_text(link, "INFO", timeout_s=_QUERY_TIMEOUT_S)
     except ReplyError as error:
-        raise Refused(f"[ERR] Node {link.address} {error.text}") from None
+        raise Refused(f"[ERR] Node {link.address} {error.text}", brief=error.brief) from None
     if info_field(info, "cluster_enabled") != "1":
         if info_field(info, PLAIN_PORT_FIELD) is not None:
             raise Refused(
@@ -159,6 +180,7 @@ def require_cluster_mode(link: Link) -> str:
             hint="It is a Sentinel, which is not part of a cluster."
             if is_sentinel
             else "Is this the right port? If so, start the node with 'cluster-enabled yes' in its redis.conf.",
+            brief=f"{link.address} is not in cluster mode.",
         )
     return info
 
@@ -181,7 +203,8 @@ def load_view(context: Context, contact: Address) -> ClusterView:
         if not row.is_in_handshake and (node is None or node.node_id != row.node_id):
             view.absent.append(row)
         if node is not None and "fail" in row.flags:
-            context.console.warn(f"*** WARNING: {node.address} answers, but is marked as failed in the cluster.")
+            with context.console.redis_cli_lines():
+                context.console.warn(f"*** WARNING: {node.address} answers, but is marked as failed in the cluster.")
             view.failed_nodes.append(node)
             node = None
         if node is None:
@@ -189,7 +212,8 @@ def load_view(context: Context, contact: Address) -> ClusterView:
         elif node.node_id not in loaded_ids:
             loaded_ids.add(node.node_id)
             view.nodes.append(node)
-    _count_replicas(context, view)
+    with context.console.redis_cli_lines():
+        _count_replicas(context, view)
     return view
 
 
@@ -201,21 +225,23 @@ def report_absent(
     The cluster has ``given_up`` a node without slots that it marks as failed. A report is complete without such nodes.
     An unresponsive node that the command does not need gets a warning, and stands under ``silent_nodes`` in ``--json``.
     """
-    unneeded = []
+    unneeded: dict[str, str] = {}
     for row in view.absent:
         name = f"{row.host}:{row.port}" if row.host and row.port else row.node_id
         is_excused = not given_up and "fail" in row.flags and not row.slot_ranges
         if (replicas if row.is_replica else masters) and not is_excused:
-            context.console.left_out("node", name, "it does not answer, or refuses this client")
+            context.console.left_out("node", name, f"it {view.why_absent(row)}")
         else:
-            unneeded.append(name)
+            unneeded[name] = view.why_absent(row)
+    for cause in dict.fromkeys(unneeded.values()):
+        names = [name for name in unneeded if unneeded[name] == cause]
+        context.console.warn(f"*** WARNING: {absences.sentence(names, cause)}.")
     if unneeded:
-        context.console.warn(f"*** WARNING: No answer from {', '.join(unneeded)}, which this command does not need.")
-        context.console.result({"silent_nodes": unneeded})
+        context.console.result({"silent_nodes": list(unneeded)})
 
 
 def _load_other(context: Context, view: ClusterView, row: NodeRow, ids: Set[str]) -> ClusterNode | None:
-    """Connect to a node that the contact node lists. If that fails, print the reason and return None.
+    """Connect to a node that the contact node lists. If that fails, record the reason and return None.
 
     Another of the cluster's ``ids`` may answer, if nodes have swapped addresses. A node in a handshake has no id yet.
     """
@@ -227,14 +253,15 @@ def _load_other(context: Context, view: ClusterView, row: NodeRow, ids: Set[str]
         if row.is_published or not row.is_in_handshake:
             require_node(address, node.node_id, ids)
         return node
-    except (CannotConnect, ConnectionLost) as error:
-        context.console.complain(str(error))
     except AdminError as error:
-        if isinstance(error, ReplyError):
-            context.console.error(str(error))
-            if error.text.startswith("LOADING"):
-                view.loading_ids.add(row.node_id)
-        context.console.error(f"[ERR] Unable to load info for node {address}")
+        view.errors[row.node_id] = error
+        with context.console.redis_cli_lines():
+            if isinstance(error, CannotConnect | ConnectionLost):
+                context.console.complain(str(error))
+            else:
+                if isinstance(error, ReplyError):
+                    context.console.error(str(error))
+                context.console.error(f"[ERR] Unable to load info for node {address}")
     return None
 
 

@@ -11,11 +11,13 @@ from typing import TypeAlias
 
 import attrs
 
+from cluster.admin.amounts import counted
 from cluster.admin.cli_context import Context
 from cluster.admin.errors import Aborted, Refused
 from cluster.admin.inspection.check import require_healthy
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.lookup import address_in, find_node
+from cluster.admin.nodes.members import show_slot_changes
 from cluster.admin.nodes.view import ClusterView, load_view, report_absent
 from cluster.admin.slots.atomic_migration import Cancelled
 from cluster.admin.slots.cost_plan import loads_of, plan_by_cost
@@ -142,14 +144,22 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
         if (transfers := plan_rebalance(slot_counts, weights, options.threshold_percent)) is not None:
             plan = lowest_slots(slots_of, transfers)
     if plan is None:
-        console.warn(f"*** No rebalancing needed! All nodes are within the {options.threshold_percent:.2f}% threshold.")
+        with console.redis_cli_lines():
+            console.warn(
+                f"*** No rebalancing needed! All nodes are within the {options.threshold_percent:.2f}% threshold."
+            )
+        console.conclude(f"Nothing to move: each master is within {options.threshold_percent:g}% of its share.")
         return True
     if not plan and options.by in MEASURES:
         console.warn("*** No move improves the balance: single slots cost too much, and a slot cannot be split.")
         return True
-    console.info(f">>> Rebalancing across {len(slots_of)} nodes. Total weight = {total_weight:.2f}")
+    console.step(f">>> Rebalancing across {len(slots_of)} nodes. Total weight = {total_weight:.2f}")
     _show_balances(context, view, slots_of, plan)
+    if console.is_brief:
+        show_slot_changes(context, view, plan)
     execute(Transfers(context, view, move_options), plan, simulate=options.simulate)
+    slots = counted(sum(map(len, plan.values())), "slot")
+    console.conclude(f"The plan would move {slots}. Nothing was changed." if options.simulate else f"Moved {slots}.")
     return True
 
 
@@ -228,12 +238,12 @@ def execute(transfers: Transfers, plan: Plan, *, simulate: bool = False) -> None
             count = len(route.slots)
             console.line(f"Moving {count} slots from {route.source.master.address} to {route.target.master.address}")
             if simulate:
-                console.line("#" * count)
+                with console.redis_cli_lines():
+                    console.line("#" * count)
                 continue
             with console.progress("Moving slots", count) as bar:
                 Work(transfers, route.slots, bar, stop).move(route)
-            if not bar.replaces_lines:
-                console.line()
+            console.end_dots()
         transfers.settle()
 
 
@@ -242,7 +252,7 @@ def _weights_by_id(context: Context, view: ClusterView, weights: Mapping[str, fl
     for name, weight in weights.items():
         node = find_node(context, view, name)
         if node is None:
-            raise Refused(f"*** No such master node {name}")
+            raise Refused(f"*** No such master node {name}", brief=f"The cluster has no working master {name}.")
         by_id[node.node_id] = weight
     return by_id
 
@@ -257,6 +267,6 @@ def parse_weights(texts: Sequence[str]) -> dict[str, float]:
         except ValueError:
             weight = -1.0
         if not equals or not (weight == 0 or 1 / _WEIGHT_MAX <= weight <= _WEIGHT_MAX):
-            raise Refused(f"*** invalid input {text}")
+            raise Refused(f"*** invalid input {text}", brief=f"'{text}' is not a weight such as 127.0.0.1:7000=2.")
         weights[name] = weight
     return weights

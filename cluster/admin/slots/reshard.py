@@ -15,12 +15,15 @@ from itertools import groupby, islice
 
 import attrs
 
+from cluster.admin.amounts import counted
 from cluster.admin.cli_context import Context
-from cluster.admin.console import ProgressBar
+from cluster.admin.cluster_table import ranges_text
+from cluster.admin.console import Console, ProgressBar
 from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
-from cluster.admin.inspection.check import check_cluster, repair_hint, require_current
+from cluster.admin.inspection.check import check_cluster, require_current, unhealthy
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.lookup import find_node
+from cluster.admin.nodes.members import show_cluster, show_slot_changes
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView, describe_node
 from cluster.admin.passwords import without_logins
@@ -35,8 +38,6 @@ from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import SlotRangeError, compress, expand, parse_range
 from cluster.slots.rounding import single
 
-# On a terminal a longer list of slots is printed as ranges.
-_SLOTS_LISTED_ON_TERMINAL = 20
 _LINES_PER_WRITE = 100
 AGAIN = "Run the command again to continue."
 
@@ -72,6 +73,26 @@ class ReshardRequest:
     accept: bool = False
     ranges: str | None = None  # Such as 0-99,120. It replaces slot_count and sources.
 
+    def validate(self) -> None:
+        """Raise UsageError for the mistakes that show without a cluster."""
+        if self.ranges is not None:
+            if self.slot_count is not None or self.sources is not None:
+                raise UsageError("*** --ranges names the slots, so --slots and --from cannot be used.")
+            self.named_slots()
+        elif self.slot_count is not None and not 1 <= self.slot_count <= SLOT_COUNT:
+            raise UsageError(f"*** The number of slots must be from 1 to {SLOT_COUNT}.")
+
+    def named_slots(self) -> set[int]:
+        try:
+            return set(expand(map(parse_range, (self.ranges or "").split(","))))
+        except SlotRangeError as error:
+            raise UsageError(f"*** {error}") from None
+
+    @property
+    def has_all_nodes(self) -> bool:
+        """Whether the user need not be asked for a node."""
+        return self.target is not None and (self.sources is not None or self.ranges is not None)
+
 
 def choose_slots(slots_of: Mapping[str, Set[int]], count: int) -> tuple[SlotMove, ...]:
     """Choose ``count`` slots: from each node in proportion to its slots, the lowest first.
@@ -92,26 +113,46 @@ def choose_slots(slots_of: Mapping[str, Set[int]], count: int) -> tuple[SlotMove
 def reshard(context: Context, view: ClusterView, request: ReshardRequest, options: MigrationOptions) -> bool:
     """Run the command ``reshard``."""
     console = context.console
+    request.validate()
     jobs = jobs_of(view.masters)
-    problems = UsageError(
-        "*** Please fix your cluster problems before resharding",
-        hint=repair_hint(view),
-    )
     has_problems = bool(check_cluster(context, view).errors)
     if has_problems and not any(job.is_open for job in jobs):  # Nodes disagree while a job's slots change hands.
         require_current(view)
-        raise problems
+        raise unhealthy(context, view, "resharding")
+    if not request.has_all_nodes:
+        show_cluster(context, view)
     plan = (_plan_by_count if request.ranges is None else _plan_by_ranges)(context, view, request, jobs)
     if plan is None:
         return False
     continues = _continues_job(view, plan, jobs)
     if has_problems and not continues:
-        raise problems
+        raise unhealthy(context, view, "resharding")
     transfers = Transfers(context, view, options, adopts=continues or request.ranges is not None)
     routes = transfers.routes({(source_id, plan.target_id): slots for source_id, slots in plan.by_source().items()})
-    if not request.accept and console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") != "yes":
+    if console.is_brief:
+        if not plan.moves:
+            console.conclude(f"{view.node(plan.target_id).address} has these slots already.")
+            return True
+        _show_moves(context, view, plan, with_table=request.has_all_nodes)
+    if not request.accept and not _is_accepted(console):
         raise Aborted("*** Not accepted. Nothing was changed.")
     return execute(transfers, plan, routes)
+
+
+def _is_accepted(console: Console) -> bool:
+    if console.is_brief:
+        return console.confirm("Move these slots?")
+    return console.ask("Do you want to proceed with the proposed reshard plan (yes/no)? ") == "yes"
+
+
+def _show_moves(context: Context, view: ClusterView, plan: ReshardPlan, *, with_table: bool) -> None:
+    """Print the plan in the brief format."""
+    shares, target = plan.by_source(), view.node(plan.target_id)
+    if with_table:
+        show_slot_changes(context, view, {(source_id, plan.target_id): slots for source_id, slots in shares.items()})
+    for source_id, slots in shares.items():
+        count, ranges = counted(len(slots), "slot"), ranges_text(slot_ranges(slots))
+        context.console.line(f"Move {count} ({ranges}) from {view.node(source_id).address} to {target.address}.")
 
 
 def _plan_by_count(
@@ -119,8 +160,6 @@ def _plan_by_count(
 ) -> ReshardPlan | None:
     """Ask for missing options, and show the plan. If a name is wrong, print that and return None."""
     slot_count = request.slot_count if request.slot_count is not None else ask_slot_count(context)
-    if not 1 <= slot_count <= SLOT_COUNT:
-        raise UsageError(f"*** The number of slots must be from 1 to {SLOT_COUNT}.")
     target = find_master(context, view, request.target if request.target is not None else ask_target(context))
     if target is None:
         return None
@@ -128,7 +167,9 @@ def _plan_by_count(
     if sources is None:
         return None
     if not sources:
-        raise UsageError("*** No source nodes given, operation aborted.")
+        raise UsageError(
+            "*** No source nodes given, operation aborted.", brief="Name a master that gives slots, or 'all'."
+        )
     slots_of = {node.node_id: node.slots for node in sources}
     moves = rest_of_plan(slots_of, slot_count, [job for job in jobs if _goes_to(view, job, target.node_id)])
     if moves is None:
@@ -178,12 +219,7 @@ def _plan_by_ranges(
     context: Context, view: ClusterView, request: ReshardRequest, jobs: Sequence[Job]
 ) -> ReshardPlan | None:
     """Show the plan for ``--ranges``. It leaves out the slots that have arrived, so a second run moves no others."""
-    if request.slot_count is not None or request.sources is not None:
-        raise UsageError("*** --ranges names the slots, so --slots and --from cannot be used.")
-    try:
-        wanted = set(expand(map(parse_range, (request.ranges or "").split(","))))
-    except SlotRangeError as error:
-        raise UsageError(f"*** {error}") from None
+    wanted = request.named_slots()
     target = find_master(context, view, request.target if request.target is not None else ask_target(context))
     if target is None:
         return None
@@ -229,7 +265,8 @@ def ask_slot_count(context: Context) -> int:
 
 def ask_target(context: Context) -> str:
     while True:
-        answer = context.console.ask("What is the receiving node ID? ")
+        brief = "Which master gets them (address or id)? "
+        answer = context.console.ask(brief if context.console.is_brief else "What is the receiving node ID? ")
         if answer:
             return answer
 
@@ -238,9 +275,12 @@ def find_master(context: Context, view: ClusterView, name: str) -> ClusterNode |
     """Return the master called ``name``. If there is none, print that and return None."""
     node = find_node(context, view, name)
     if node is None or node.is_replica:
-        context.console.error(
-            f"*** The specified node ({without_logins(name)}) is not known or not a master, please retry."
-        )
+        console, name = context.console, without_logins(name)
+        if not console.is_brief:
+            console.error(f"*** The specified node ({name}) is not known or not a master, please retry.")
+        else:
+            console.error(f"{name} is a replica." if node else f"The cluster has no working master {name}.")
+            console.advise(f"To list the masters: {cli_command('status', view.contact.address)}")
         return None
     return node
 
@@ -262,7 +302,10 @@ def choose_sources(
         if node is None:
             return None
         if node is target:
-            context.console.error("*** It is not possible to use the target node as source node.")
+            if context.console.is_brief:
+                context.console.warn(f"{node.address} gets the slots, so it gives none.")
+            else:
+                context.console.error("*** It is not possible to use the target node as source node.")
         elif node not in sources:
             sources.append(node)
     return sources
@@ -270,6 +313,10 @@ def choose_sources(
 
 def _ask_sources(context: Context, chosen: Sequence[ClusterNode]) -> Iterator[str]:
     """Ask for one source after another until the user enters ``done``. ``chosen`` are the sources accepted so far."""
+    if context.console.is_brief:
+        answer = context.console.ask("Which masters give them (addresses or ids, or 'all')? ")
+        yield from answer.replace(",", " ").split()
+        return
     context.console.line(
         "Please enter all the source node IDs.\n"
         "  Type 'all' to use all the nodes as source nodes for the hash slots.\n"
@@ -284,6 +331,8 @@ def show_plan(
 ) -> None:
     """Print the plan in redis-cli's words."""
     console = context.console
+    if console.is_brief:
+        return
     console.line(f"\nReady to move {slot_count} slots.")
     console.line("  Source nodes:")
     for node in sources:
@@ -291,13 +340,8 @@ def show_plan(
     console.line("  Destination node:")
     console.line(describe_node(target, indent=4))
     console.line("  Resharding plan:")
-    if not console.is_terminal or len(plan.moves) <= _SLOTS_LISTED_ON_TERMINAL:
-        for source_id, slots in plan.by_source().items():
-            console.line("\n".join(f"    Moving slot {slot} from {source_id}" for slot in slots))
-        return
-    for source in sources:
-        for first, last in slot_ranges(move.slot for move in plan.moves if move.source_id == source.node_id):
-            console.line(f"    Moving slots {first:>5} - {last:>5} ({last - first + 1} slots) from {source.node_id}")
+    for source_id, slots in plan.by_source().items():
+        console.line("\n".join(f"    Moving slot {slot} from {source_id}" for slot in slots))
 
 
 def execute(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) -> bool:
@@ -317,7 +361,8 @@ def execute(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) ->
     if bar.replaces_lines:
         seconds = (context.now_ms() - started_ms) / 1000
         target = routes[-1].target.master if routes else transfers.view.node(plan.target_id)
-        console.ok(f"[OK] {work.done} slots with {work.key_count} keys moved to {target.address} in {seconds:.1f} s.")
+        moved = f"{counted(work.done, 'slot')} with {counted(work.key_count, 'key')}"
+        console.conclude(f"Moved {moved} to {target.address} in {seconds:.1f} s.")
     return True
 
 

@@ -97,7 +97,13 @@ class FullSync:
             self._start(replica.announced.capabilities, self._kind(replica))
 
     def _delay_s(self) -> int:
-        """Return the time to wait for further replicas. A shard that cannot serve without them does not wait."""
+        """Return the time to wait for further replicas. A shard that cannot serve without them does not wait.
+
+        Unlike in Redis, neither does an empty master in a cluster. Its snapshot costs nothing, and until it is sent,
+        no replica of a new cluster can take over.
+        """
+        if self.settings.cluster_enabled and not self._server_view.has_keys():
+            return 0
         online = sum(replica.state is ReplicaState.ONLINE for replica in self.feed.counted_replicas())
         is_urgent = self.state.is_bootstrapping or online < self.state.replicas_needed
         return 0 if is_urgent else self.settings.repl_diskless_sync_delay

@@ -9,7 +9,8 @@ import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.errors import Refused
-from cluster.admin.inspection.check import Findings, require_healthy, run_check
+from cluster.admin.inspection.check import require_healthy, run_check
+from cluster.admin.inspection.check_findings import Findings
 from cluster.admin.nodes.view import load_view
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.fake_user import FakeUser, person_at
@@ -151,7 +152,10 @@ def test_a_node_that_does_not_answer_is_named_and_left_out() -> None:
     person = person_at(cluster)
     findings = check(person, cluster.nodes[0].address)
 
-    assert person.complaints == "Could not connect to Redis at 10.0.0.2:7000: Connection refused\n"
+    assert person.complaints.splitlines() == [
+        "Could not connect to Redis at 10.0.0.2:7000: Connection refused",
+        "[ERR] Left out: node 10.0.0.2:7000: it does not answer (Connection refused)",
+    ]
     assert findings.uncovered == set(range(5461, 10923))
 
 

@@ -32,7 +32,7 @@ from tests.admin.decisions import (
     reports,
     succeeds,
     table,
-    terminal,
+    verbose_terminal,
 )
 
 CHECK = "check A"
@@ -48,22 +48,24 @@ HIDDEN = ErrorReply("NOPERM this user has no permissions to run the 'cluster|get
     succeeds(
         "healthy",
         CHECK,
-        terminal,
+        verbose_terminal,
         says=["All nodes agree", "open slots", "slots coverage", "All 16384 slots covered"],
         never_says="Try:",
         waits_s=0,
     ),
     succeeds("host and port", "check 10.0.0.1 7000", never_says="durable"),
     fails("no address", "check seven", says="Invalid arguments"),
-    fails("uncovered slot", CHECK, owns(None, [16383]), terminal, says=[UNCOVERED, "fix A"], waits_s=0),
-    fails("no slots", "check X", knows("XY", "XY"), terminal, says=[DISAGREE, UNCOVERED, "create X Y"]),
-    fails("single empty node", "check X", terminal, says=[UNCOVERED, "fix X"]),
+    fails("uncovered slot", CHECK, owns(None, [16383]), verbose_terminal, says=[UNCOVERED, "fix A"], waits_s=0),
+    fails("no slots", "check X", knows("XY", "XY"), verbose_terminal, says=[DISAGREE, UNCOVERED, "create X Y"]),
+    fails(
+        "single empty node", "check X", verbose_terminal, says=[UNCOVERED, "create X (other nodes)"], never_says="fix"
+    ),
     fails(
         "only masters without slots answer",
         "check E",
         down("ABCD"),
-        terminal,
-        says=[UNCOVERED, "Left out: node", "fix E"],
+        verbose_terminal,
+        says=[UNCOVERED, "Left out: node", "doctor E"],
     ),
     fails("a replica names another owner", CHECK, owns("B", [0], seen_by="D"), says=DISAGREE),
     fails(
@@ -82,7 +84,9 @@ HIDDEN = ErrorReply("NOPERM this user has no permissions to run the 'cluster|get
     fails("master is down", CHECK, down("C"), says=[UNCOVERED, "Left out: node C"]),
     fails("failed master with slots", CHECK, down("C"), marks("A", "C", "fail"), says=[UNCOVERED, "Left out: node C"]),
     fails("replica is down", CHECK, down("D"), says="Left out: node D"),
-    succeeds("failed replica", CHECK, down("D"), marks("A", "D", "fail"), says="No answer from D"),
+    succeeds(
+        "failed replica", CHECK, down("D"), marks("A", "D", "fail"), says="D does not answer (Connection refused)"
+    ),
     fails(
         "loading replica",
         CHECK,
@@ -182,7 +186,7 @@ def test_check_finds_problems_with_slots_and_nodes(row: Row) -> None:
         "reset node",
         CHECK,
         forgets("E", "ABCDF"),
-        terminal,
+        verbose_terminal,
         says=[
             DISAGREE,
             "E knows no other node, but 5 nodes still list it",

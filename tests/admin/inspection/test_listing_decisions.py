@@ -113,7 +113,7 @@ def test_slowlog(row: Row) -> None:
     succeeds(
         "key deleted meanwhile", "bigkeys A", has("A", K0, K1), answers("A", "MEMORY USAGE {Qi}", None), never_says="Qi"
     ),
-    succeeds("unresponsive replica", "bigkeys A", down("D"), says="No answer from D"),
+    succeeds("unresponsive replica", "bigkeys A", down("D"), says="D does not answer"),
     fails(
         "slot moves meanwhile",
         "bigkeys A",

@@ -172,7 +172,7 @@ def test_create_refuses_before_any_change(row: Row) -> None:
         apart,
         terminal,
         sends=FORMS_THREE,
-        says=["The cluster is ready", "redis-cli -c -h 10.0.0.1 -p 7000", "info A"],
+        says=["The cluster is ready", "redis-cli -c -h 10.0.0.1 -p 7000"],
     ),
     succeeds(
         "replica without keys",

@@ -112,11 +112,15 @@ def test_a_replica_that_cannot_hold_the_keys_is_refused(
 
 
 @pytest.mark.usefixtures("broken_links")
-def test_a_replica_that_waits_for_its_full_sync_is_a_success(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_replicate_fails_if_the_first_sync_never_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, _, replica = with_extra_nodes()
     add_to_info(monkeypatch, {B: b"slave0:ip=10.0.0.4,port=7000,state=wait_bgsave,offset=0\r\n"})
 
-    assert replicate(person_at(cluster).context, replica.address, str(B))
+    person = person_at(cluster)
+    person.clock.after_sleep = lambda: setattr(person.clock, "now", person.clock.now + 600_000)
+
+    with pytest.raises(Refused, match="has not finished within an hour"):
+        replicate(person.context, replica.address, str(B))
 
 
 @pytest.mark.usefixtures("broken_links")

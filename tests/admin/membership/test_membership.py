@@ -400,4 +400,4 @@ def test_check_advises_create_for_nodes_that_have_only_met() -> None:
     person.context.console.is_terminal = True
 
     assert not run_check(person.context, Namespace(words=[str(A)], search_multiple_owners=False))
-    assert f"create {A} " in person.seen
+    assert f"create {A} " in person.complaints

@@ -15,6 +15,7 @@ from tests.admin.decisions import (
     after,
     after_s,
     answers,
+    ctrl_c,
     down,
     durable,
     fails,
@@ -30,6 +31,7 @@ from tests.admin.decisions import (
 )
 
 NEW, NEW_SENT = "replicate E A", "E REPLICATE #A"
+SYNCED = on("E", info={"master_link_status": "up", "master_sync_in_progress": 0})
 MOVE, MOVE_SENT = "replicate D B", "D REPLICATE #B"
 SPARE = follows("F", "A")
 """A second replica of A, so that D is not its last."""
@@ -58,7 +60,7 @@ IN_DATABASE_1 = on("A", settings={"cluster-databases": "4"}, other_databases={1:
 
 @table(
     fails("no address", "replicate seven A", says="Invalid arguments"),
-    fails("unknown id", "replicate E 9999", says=["No such master ID 9999", "To list the masters", "check E"]),
+    fails("unknown id", "replicate E 9999", says=["No such master ID 9999", "To list the masters", "status E"]),
     fails("id that is too short", "replicate E aaa", says="No such master ID aaa"),
     fails(
         "master of another cluster",
@@ -79,7 +81,7 @@ IN_DATABASE_1 = on("A", settings={"cluster-databases": "4"}, other_databases={1:
     fails("master is a replica", "replicate E D", says="D is not a master: it replicates #A"),
     fails("node has slots", "replicate B A", says="B is not empty!"),
     fails("node has keys", NEW, has("E", K0), sends=NEW_SENT, says="the node must be empty"),
-    fails("node is its own master", "replicate E E", sends="E REPLICATE #E", says="Can't replicate myself"),
+    fails("node is its own master", "replicate E E", says="E cannot replicate itself"),
 )
 def test_replicate_refuses_wrong_roles(row: Row) -> None:
     row.verify()
@@ -200,6 +202,7 @@ def test_replicate_refuses_wrong_roles(row: Row) -> None:
         durable("AD", state="fail"),
         has("A", K0),
         unsynced("A"),
+        after(NEW_SENT, durable("ADE")),
         sends=NEW_SENT,
     ),
 )
@@ -222,7 +225,17 @@ def test_replicate_never_empties_the_only_copy_of_a_write(row: Row) -> None:
         says=["E does not support durable-writes", "-h 10.0.0.1 -p 7000 CONFIG SET durable-writes no"],
     ),
     fails("busy master", NEW, answers("A", "CLUSTER INFO", BUSY), says="BUSY"),
-    succeeds("durable shard", NEW, CAN_BE_DURABLE, durable("ADF"), sends=NEW_SENT),
+    succeeds(
+        "durable shard", NEW, CAN_BE_DURABLE, durable("ADF"), after_s(5, durable("ADFE")), sends=NEW_SENT, waits_s=5
+    ),
+    fails(
+        "durable shard takes no member",
+        NEW,
+        CAN_BE_DURABLE,
+        durable("ADF"),
+        sends=NEW_SENT,
+        says="did not change its members",
+    ),
     fails("no plain port", NEW, on("A", info=PLAIN), says="A has a plain port, and E has none"),
     fails(
         "plain port with fewer databases",
@@ -384,19 +397,28 @@ def waiting(port: int, state: str = "wait_bgsave") -> State:
         NEW,
         unsynced("E"),
         on("E", info={"master_sync_in_progress": 1}),
+        after_s(90, SYNCED),
         sends=NEW_SENT,
-        says=["E is still syncing from A", "-h 10.0.0.5 -p 7000 INFO replication"],
-        waits_s=30,
+        waits_s=90,
     ),
-    succeeds("waits for a snapshot", NEW, unsynced("E"), waiting(7000), sends=NEW_SENT, says="still syncing"),
+    fails(
+        "interrupted sync",
+        NEW,
+        unsynced("E"),
+        waiting(7000),
+        after_s(5, ctrl_c),
+        sends=NEW_SENT,
+        says=["cannot take over yet", "status E"],
+    ),
+    succeeds("waits for a snapshot", NEW, unsynced("E"), waiting(7000), after_s(40, SYNCED), sends=NEW_SENT),
     succeeds(
         "waits under its listening port",
         NEW,
         unsynced("E"),
         on("E", info={"tcp_port": 6379}),
         waiting(6379),
+        after_s(40, SYNCED),
         sends=NEW_SENT,
-        says="still syncing",
     ),
     fails("another replica waits", NEW, unsynced("E"), waiting(7001), sends=NEW_SENT, says="gets no data from it"),
     fails(

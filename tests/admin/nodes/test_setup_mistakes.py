@@ -19,8 +19,8 @@ from tests.admin.decisions import (
     on,
     succeeds,
     table,
-    terminal,
     unsynced,
+    verbose_terminal,
 )
 
 SECRET = f"on #{sha256(b'secret').hexdigest()} ~* +@all"
@@ -97,7 +97,7 @@ FORGOTTEN = OBSTACLES["masterauth is not set"]
 
 
 @table(
-    fails("fix cannot help", "check A", FORGOTTEN, terminal, says=["masterauth is not set", "doctor A"]),
+    fails("fix cannot help", "check A", FORGOTTEN, verbose_terminal, says=["masterauth is not set", "doctor A"]),
     fails("password was set later", "check A", FORGOTTEN, says="masterauth is not set"),
     fails(
         "only the master shares users",

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.admin.errors import Aborted, AdminError, NodeError, UsageError
+from cluster.admin.errors import Aborted, AdminError, NodeError, Refused, UsageError
 from cluster.admin.nodes.view import load_view
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.reshard import ReshardRequest, SlotMove, choose_slots, reshard
@@ -185,7 +185,7 @@ def test_a_cluster_with_problems_is_not_resharded() -> None:
     cluster = three_masters()
     cluster.nodes[0].migrating[5] = cluster.nodes[1].node_id
 
-    with pytest.raises(UsageError) as refused:
+    with pytest.raises(Refused) as refused:
         run(person_at(cluster), cluster, slot_count=1, target=B, sources=A, accept=True)
     assert str(refused.value) == "*** Please fix your cluster problems before resharding"
     assert "fix 10.0.0.1:7000" in refused.value.hint

@@ -27,6 +27,7 @@ from tests.admin.decisions import (
     succeeds,
     table,
     terminal,
+    verbose_terminal,
 )
 
 ASKS = "reshard A --from A --to B --slots 2"
@@ -107,14 +108,15 @@ PLAIN = {"hashslot_plain_port": 6379}
         terminal,
         types=["no"],
         says=[
-            "slots     0 -    19 (20 slots) from #A\n    Moving slots 16383 - 16383 (1 slots) from #C\nDo",
+            "5461 -> 5441",
+            "Move 20 slots (0-19) from A to B.\nMove 1 slot (16383) from C to B.\nMove these slots?",
             "Not accepted",
         ],
     ),
     fails(
-        "short plan on a terminal",
+        "plan with --verbose",
         "reshard A --to B --ranges 0-19",
-        terminal,
+        verbose_terminal,
         types=["no"],
         says=["Moving slot 19 from #A\nDo", "Not accepted"],
     ),
