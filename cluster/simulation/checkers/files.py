@@ -28,14 +28,13 @@ from collections import deque
 from fnmatch import fnmatch
 from typing import Final, NamedTuple
 
-from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
+from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import State, StateHistory, Versions
 from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, promises_syncs, syncs_each_write
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.clients.items import Item, with_absence
-from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.disk import Inode
 from cluster.store.persistence.aof_adapter import AofState
@@ -46,7 +45,6 @@ _SAVES: Final = ("Background saving started", "DB saved on disk")
 _FAILS_IN_LOAD: Final = "sending an error to its AOF-loading-client"
 _DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
 """A cache sets its cluster-wide shutdown snapshot aside, so that a later restart does not load stale data."""
-_RECORD: Final = f"{NODES_CONF}.files"
 
 
 class Copy(NamedTuple):
@@ -57,9 +55,6 @@ class Copy(NamedTuple):
     snapshot: int
     grants: int
     """The number of slots that atomic slot migrations had granted by then. A start deletes the keys of a later one."""
-    record: bytes | None
-    """The file by which a cluster node recognises its own data files."""
-    position: tuple[str, int] | None
 
 
 def _is_data(path: str) -> bool:
@@ -224,8 +219,6 @@ class FileChecker(Rule):
         self._copies: dict[Node, Copy] = {}
         self._since_end: dict[Node, dict[Node, int]] = {}
         """For each server that has not completed a start since it ended, the state index of all others at that end."""
-        self.rolled_back: dict[Node, bool] = {}
-        """Whether a client has sent SHUTDOWN NOSAVE to each server as a master, since its data was last renewed."""
         self._confirmable: dict[Item, int | None] = {}
         """The state index of each item's latest acknowledged write."""
 
@@ -258,27 +251,11 @@ class FileChecker(Rule):
         """Return whether exactly this copy was restored, and no slot has migrated since it was made."""
         return copy.files == _data_files(node) and copy.grants == self.world.checker.migrations.grant_count
 
-    def restored_copy(self, node: Node) -> Copy | None:
-        """Before a start: return the copy whose data files an operator has put back."""
-        copy, is_edited = self._copies.get(node), any(map(_is_data, node.disk.edited))
-        return copy if is_edited and copy and copy.files and copy.files == _data_files(node) else None
-
-    def has_backup(self, node: Node) -> bool:
-        """Before a start: return whether an operator has put back the copied data files, but not their record."""
-        return (copy := self.restored_copy(node)) is not None and copy.record != node.disk.read(_RECORD)
-
-    def has_rollback(self, node: Node) -> bool:
-        """Before a start: return whether SHUTDOWN NOSAVE has left a snapshot, and nobody has touched it."""
-        if not self.rolled_back.get(node) or any(map(_is_data, node.disk.edited)):
-            return False
-        return node.disk.read(f"{DIR}/{node.settings.dbfilename}") is not None
-
     def copied(self, node: Node) -> None:
         """Called when an operator copies the directory of a server."""
         if self.shows_data(node):
             lower_bounds = self._logs[node].written, self._snapshots[node].lower_bound_at_start()
-            grants, position = self.world.checker.migrations.grant_count, replication_position(node)
-            self._copies[node] = Copy(_data_files(node), *lower_bounds, grants, node.disk.read(_RECORD), position)
+            self._copies[node] = Copy(_data_files(node), *lower_bounds, self.world.checker.migrations.grant_count)
 
     def started(self, node: Node) -> None:
         state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]
@@ -338,9 +315,6 @@ class FileChecker(Rule):
                 snapshot.check_changes()
                 self._logs[node].sample()
 
-    def changed_shard(self, node: Node) -> None:
-        self[node].change_shard()
-
     def on_log(self, node: Node, text: str) -> None:
         state_history, snapshot = self[node], self._snapshots[node]
         if text.startswith(DROPS_DATA):
@@ -349,10 +323,7 @@ class FileChecker(Rule):
         elif text == FULL_SYNC_DONE:
             state_history.loaded(like=state_history.states[-1])
             state_history.is_whole, state_history.is_edited = True, False
-            self.rolled_back[node] = False
             snapshot.full_sync_loaded()
-        elif text.startswith(PARTIAL_SYNC_DONE):
-            self.rolled_back[node] = False
         elif text.startswith(_SAVES) and self.shows_data(node):
             state_history.read_memory()
             snapshot.sample()
@@ -364,7 +335,6 @@ class FileChecker(Rule):
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
         state_history = self[node]
         state_history.is_whole, state_history.is_edited = True, False
-        self.rolled_back[node] = False
         index = state_history.index_of_write(item, sent_ms) if node.is_master and self.shows_data(node) else None
         self._confirmable[item] = index
         if index is not None:
@@ -404,8 +374,6 @@ class FileChecker(Rule):
             self[node].read_memory()
         self._since_end.setdefault(node, {other: self[other].last_index for other in self.world.nodes})
         is_graceful = shows_data and node.process.exit_code == 0
-        if is_graceful and node.server.stopping.rolls_back:
-            self.rolled_back[node] = True
         self._logs[node].ended(is_graceful=is_graceful)
         self._snapshots[node].ended(is_graceful=is_graceful)
 

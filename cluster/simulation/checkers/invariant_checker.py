@@ -12,13 +12,15 @@ from cluster.simulation.checkers.exits import Exits
 from cluster.simulation.checkers.failures import CrashDetection, FailoverCause, FailureQuorum
 from cluster.simulation.checkers.fast_failovers import FastFailovers
 from cluster.simulation.checkers.files import FileChecker
+from cluster.simulation.checkers.health import Health
 from cluster.simulation.checkers.indexes import Indexes
 from cluster.simulation.checkers.libraries import Libraries
 from cluster.simulation.checkers.majorities import Majorities
 from cluster.simulation.checkers.members import Members
 from cluster.simulation.checkers.migrations import Migrations
-from cluster.simulation.checkers.newest_data import NewestData
+from cluster.simulation.checkers.operator_acts import OperatorActs
 from cluster.simulation.checkers.owners import Owners
+from cluster.simulation.checkers.promises import Promises
 from cluster.simulation.checkers.reachability import Reachability
 from cluster.simulation.checkers.records import Records
 from cluster.simulation.checkers.recovered_state import RecoveredState
@@ -48,10 +50,12 @@ class InvariantChecker(Rule):
         super().__init__(world)
         self.bus_keys = BusKeys(world)
         self.roles = Roles(world)
+        self.operator_acts: OperatorActs = OperatorActs(world)
+        self.health: Health = Health(world)
         self.files: FileChecker = FileChecker(world)
         self.replies = Replies(world)
-        self.owners = Owners(world)
-        self.newest_data: NewestData = NewestData(world)
+        self.owners: Owners = Owners(world)
+        self.promises: Promises = Promises(world)
         self.fast_failovers = FastFailovers(world)
         self.replica_consistency = ReplicaConsistency(world)
         self.streams = Streams(world)

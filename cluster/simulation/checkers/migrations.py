@@ -24,7 +24,6 @@ from cluster.slots import exports, imports
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import FLUSHED
 
-_ASKS_TARGET: Final = "Asking the target whether it has the keys."
 _OPENS_SLOT: Final = re.compile(r"I have keys for slot (\d+), but")
 
 
@@ -55,8 +54,6 @@ class Migrations(Rule):
     def _init_state(self) -> None:
         self.grants: dict[int, Grant] = {}
         self.grant_count = 0
-        self.older_than_grant: dict[Node, int] = {}
-        """The sources whose data files have lacked a grant since the world was last at rest, with its slots as bits."""
         self._arrivals: dict[str, ImportAttempt] = {}
         """The attempts whose targets still run, by name."""
         self._seen: set[tuple[str, object]] = set()
@@ -108,7 +105,6 @@ class Migrations(Rule):
 
     def at_rest(self) -> None:
         self.grants.clear()
-        self.older_than_grant.clear()
         self._arrivals.clear()
         for node in self.world.present:
             if node.in_cluster and node.master not in self.world.away:
@@ -191,9 +187,7 @@ class Migrations(Rule):
     # -- starts -----------------------------------------------------------------------------------------
 
     def on_log(self, node: Node, text: str) -> None:
-        if text.endswith(_ASKS_TARGET):
-            self.older_than_grant[node] = self.older_than_grant.get(node, 0) | node.migrations.engine.ledger.slots_in()
-        elif node.is_starting and (found := _OPENS_SLOT.match(text)):
+        if node.is_starting and (found := _OPENS_SLOT.match(text)):
             state, ledger = node.server.cluster, node.migrations.engine.ledger
             assert state is not None
             of_atomic_migrations = ledger.slots_in() | state.migrations.departed & ~ledger.departed

@@ -1,7 +1,7 @@
 """Tracks the legitimate master of each slot in use, and opens loss windows when it changes or restarts.
 
-The claim with the greatest config epoch wins, or without cluster mode the latest promotion. A slot that passes to
-another shard opens a window only in the cases of ``window_of_migration``.
+The claim with the greatest config epoch wins, or without cluster mode the latest promotion. A window lets each item
+fall back to the value that the new master has. None opens if promises.py demands all writes of the former master.
 """
 
 from __future__ import annotations
@@ -9,12 +9,6 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import NamedTuple
 
-from cluster.simulation.checkers.loss_windows import (
-    Succession,
-    window_of_migration,
-    window_of_start,
-    window_of_succession,
-)
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import Node
@@ -39,12 +33,10 @@ class Owner(NamedTuple):
 class Owners(Rule):
     def _init_state(self) -> None:
         self.of: dict[int, Owner] = {}
-        self.restored: set[Node] = set()
-        """The nodes that have started with an operator's files since the world was last at rest."""
-        self.started_in_window: set[Node] = set()
-        """The nodes that may have lost writes at a start since then."""
+        self.former: dict[int, Owner] = {}
+        """The master that each slot had before its present one."""
         self._claims: dict[Node, Claim] = defaultdict(Claim)
-        self._importers: dict[int, Node] = {}
+        self.importers: dict[int, Node] = {}
         """The masters that have imported slots key by key. They hold some items before they own the slot."""
 
     # -- starts -----------------------------------------------------------------------------------------
@@ -55,23 +47,22 @@ class Owners(Rule):
             checker.replies.end_branch(item, node)
             if self._may_serve_uninformed(node, item.slot):
                 checker.replies.begin_branch(item, node)
-        if checker.files[node].is_edited:
-            self.restored.add(node)
-        if window := window_of_start(checker, node):
-            self.started_in_window.add(node)
-            self._open(window, node, self.items_of(node))
+        if checker.files[node].is_edited or not checker.files[node].is_whole:
+            slots = [slot for slot, owner in self.of.items() if node in (owner.node, self.importers.get(slot))]
+            self._open("restart", node, [item for slot in slots for item in self._items_in(slot)])
 
     def _may_serve_uninformed(self, node: Node, slot: int) -> bool:
         """Return whether a replaced master starts in its old role, and no majority tells it of its successor."""
         is_replaced = slot in self.of and self.of[slot].node is not node
-        return is_replaced and node.claims(slot) and (not node.in_cluster or self.world.checker.replies.had_takeover)
+        is_unchecked = not node.in_cluster or bool(self.world.checker.operator_acts.taken_over)
+        return is_replaced and node.claims(slot) and is_unchecked
 
     # -- claims -----------------------------------------------------------------------------------------
 
     def after_iteration(self, node: Node) -> None:
         state = node.server.cluster
         if state is not None and state.importing:
-            self._importers |= dict.fromkeys(state.importing, node)
+            self.importers |= dict.fromkeys(state.importing, node)
         version = node.incarnation, node.is_master, state and (state.routing_version, state.myself.config_epoch)
         if version != self._claims[node].version and not node.is_loading and node in self.world.nodes:
             self._note_claim(node, version)
@@ -101,15 +92,16 @@ class Owners(Rule):
 
     def _wins(self, node: Node, owner: Node, slot: int, *, is_new: bool) -> bool:
         """Return whether a node's claim beats that of the owner. ``is_new``: it has not claimed the slot before."""
-        theirs, roles = self._claims[owner], self.world.checker.roles
+        theirs, checker = self._claims[owner], self.world.checker
         # The usual case: all nodes will follow the greater rank.
         is_greater = self._claims[node].rank > theirs.rank
         # The owner has given the slot up. An old claim does not count while the owner is a master: it may be outdated.
         has_left = slot not in theirs.slots and (is_new or not theirs.is_master)
         # A takeover's initiator has not heard of the epochs of its lost peers.
-        replaces_lost = roles.is_forced(node) and owner in self.world.away and roles.are_of_one_shard(node, owner)
+        is_lost = owner in self.world.away and checker.roles.are_of_one_shard(node, owner)
+        replaces_lost = is_lost and node in checker.operator_acts.forced
         # The target of a key-by-key migration has the keys, whatever its epoch is.
-        ends_import = is_new and self._importers.get(slot) is node
+        ends_import = is_new and self.importers.get(slot) is node
         return is_greater or has_left or replaces_lost or ends_import
 
     def _pass_to_rival(self, slot: int) -> None:
@@ -120,23 +112,23 @@ class Owners(Rule):
     def _pass(self, slot: int, successor: Node) -> None:
         """Make a node the owner of a slot, and open the loss window that the change allows, if any."""
         checker, former = self.world.checker, self.of[slot].node if slot in self.of else None
-        self.of[slot] = Owner(successor, self.world.now_ms)
+        owner = Owner(successor, self.world.now_ms)
+        self.former[slot], self.of[slot] = self.of.get(slot, owner), owner
         if former is None:
             return
-        if is_succession := checker.roles.are_of_one_shard(former, successor):
-            window = window_of_succession(Succession(checker, former, successor))
-        else:
-            window = window_of_migration(checker, slot, former, successor)
+        if not (is_succession := checker.roles.are_of_one_shard(former, successor)):
             for node in self.world.shard_of(successor):
                 if node.is_ready and not node.is_loading:
                     checker.files[node].take_over(self._items_in(slot))
+        window = "failover" if is_succession else "migration"
+        window = "" if checker.promises.demands_all_writes(slot, former, successor) else window
         self.world.trace("checker", f"slot {slot} passes from {former} to {successor}, window: {window or 'none'}")
         for item in self._items_in(slot):
             checker.replies.end_branch(item, successor)
             if window and slot in self._claims[former].slots:
                 checker.replies.fork_branch(item, former)
             if not is_succession and not successor.is_durable:
-                checker.replies.end_promise(item)
+                checker.replies.end_guarantee(item)
         if window:
             self._open(window, successor, self._items_in(slot))
         checker.roles[successor].has_complete_data = True  # A master's data set is what it has.
@@ -144,29 +136,23 @@ class Owners(Rule):
     def _inherit_imports(self, successor: Node) -> None:
         """Treat a new master as the successor for imported keys too, although its shard does not own their slot."""
         checker = self.world.checker
-        for slot, former in self._importers.items():
+        for slot, former in self.importers.items():
             if former is not successor and checker.roles.are_of_one_shard(former, successor):
-                self._importers[slot] = successor
-                if window := window_of_succession(Succession(checker, former, successor)):
-                    self._open(window, successor, self._items_in(slot))
+                self.importers[slot] = successor
+                self._open("failover", successor, self._items_in(slot))
 
     def at_rest(self) -> None:
-        self.restored.clear()
-        self.started_in_window.clear()
-        self._importers = {slot: node for slot, node in self._importers.items() if slot in node.state.importing}
+        self.importers = {slot: node for slot, node in self.importers.items() if slot in node.state.importing}
 
     # -- items ------------------------------------------------------------------------------------------
 
     def _open(self, window: str, successor: Node, items: list[Item]) -> None:
-        """Allow items to fall back to the new master's values, unless it once had later ones."""
-        state_history = self.world.checker.files[successor]
-        state_history.read_memory()
         for item in items:
-            best = state_history.best.get(item, 0)
-            # No window allows the loss of a value that the new master itself had and dropped.
-            has_dropped = state_history.versions.get(item, 0) < best
-            value = item.history[best] if has_dropped else item.value_on(successor)
-            self.world.checker.replies.open_window(item, window, value, best)
+            self.world.checker.replies.open_window(item, window, item.value_on(successor))
+
+    def is_master_of(self, slot: int, node: Node) -> bool:
+        """Return whether a node is the rightful master of a slot."""
+        return slot in self.of and self.of[slot].node is node
 
     def is_in_shard(self, slot: int, node: Node) -> bool:
         """Return whether the rightful master of a slot is in the shard of this node."""
@@ -174,8 +160,3 @@ class Owners(Rule):
 
     def _items_in(self, slot: int) -> list[Item]:
         return [item for item in self.world.clients.items if item.slot == slot]
-
-    def items_of(self, node: Node) -> list[Item]:
-        """Return the items of the slots that a node rightfully owns, or imports key by key."""
-        slots = [slot for slot, owner in self.of.items() if owner.node is node or self._importers.get(slot) is node]
-        return [item for item in self.world.clients.items if item.slot in slots]

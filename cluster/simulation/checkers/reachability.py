@@ -1,4 +1,4 @@
-"""Tracks which nodes can reach a majority, how long messages take, and when the last fault was active."""
+"""Tracks which nodes can reach a majority, and how long messages take."""
 
 from __future__ import annotations
 
@@ -13,8 +13,6 @@ TICKS_MS: Final = 500
 """The time in which a node acts on a change, if network and disks are quick."""
 TRIPS: Final = 6
 """The most network traversals that an update needs: for a new connection, a ping, and the replies."""
-NOTICEABLE_MS: Final = 100
-"""A delay of the network or of a disk that counts as a fault."""
 AFTERMATH_MS: Final = 10_000
 """A delay counts for so long after its end, because what it has held back is still under way."""
 
@@ -23,12 +21,7 @@ class Reachability(Rule):
     def _init_state(self) -> None:
         self.propagation_ms = TICKS_MS
         """The time within which a node hears of a change, and acts."""
-        self.last_fault_ms = 0
-        """The last time at which a machine was down, suspended or had a bad disk, or the network was unsound."""
         self._slow_until_ms = 0
-
-    def ended(self, node: Node) -> None:
-        self.last_fault_ms = self.world.now_ms
 
     def poll(self) -> None:
         world, network = self.world, self.world.network
@@ -38,16 +31,6 @@ class Reachability(Rule):
         propagation_ms = TICKS_MS + TRIPS * trip_ms + max(stalled_until_ms - world.now_ms, 0)
         if propagation_ms >= self.propagation_ms or world.now_ms > self._slow_until_ms:
             self.propagation_ms, self._slow_until_ms = propagation_ms, world.now_ms + AFTERMATH_MS
-        if not (self.is_network_sound() and all(map(_is_sound, world.machines))):
-            self.last_fault_ms = world.now_ms
-
-    def is_network_sound(self) -> bool:
-        """Return whether all machines can reach each other without a noticeable delay."""
-        world, network = self.world, self.world.network
-        if network.cut or network.rejected or network.lost_percent or world.bus.late_ms:
-            return False
-        is_stalled = any(end.stalled_until_ms > world.now_ms for node in world.nodes for end in node.endpoints)
-        return network.delay_ms[1] < NOTICEABLE_MS and not is_stalled
 
     def hears_majority(self, node: Node) -> bool:
         """Return whether packets of a majority of the masters that a node knows can arrive there."""
@@ -62,7 +45,3 @@ class Reachability(Rule):
         machines = [other for other in self.world.nodes if other.in_cluster and other.node_id in voters]
         heard = sum(other is node or (other.is_awake and is_connected(other, node)) for other in machines)
         return heard > len(voters) // 2
-
-
-def _is_sound(machine: Node) -> bool:
-    return machine.is_awake and not machine.has_bad_disk and machine.disk.sync_ms < NOTICEABLE_MS

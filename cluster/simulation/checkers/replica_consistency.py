@@ -58,19 +58,8 @@ class ReplicaConsistency(Rule):
                 self.world.fail(f"WAIT on {node} counts {reply} replicas, but only {holders} have the write of {item}")
 
     def _has_got(self, replica: Node, item: Item, value: Value) -> bool:
-        """Return whether a replica has a value, or had it in the stream that CLUSTER RESET has ended.
-
-        The reset empties the replica, while its acknowledgement can be under way.
-        """
-        if self.world.checker.files[replica].values.get(item) == value:
-            return True
-        if not replica.has_started or not replica.in_cluster or len(replica.state.nodes) > 1:
-            return False
-        stream = replica.replication.state
-        return any(
-            replid == stream.replid2 and offset < stream.second_repl_offset and state.values.get(item) == value
-            for (replid, offset), (_, state) in self._first.items()
-        )
+        """Return whether a replica has had a value. It can lose it while its acknowledgement is under way."""
+        return any(state.values.get(item) == value for state in reversed(self.world.checker.files[replica].states))
 
     def at_rest(self) -> None:
         self._positions.clear()  # A server may have changed its data without replicating that.

@@ -1,11 +1,9 @@
 """Checks that a master returns the last acknowledged write, or a later write that got no reply.
 
-There are two exceptions. While a loss window is open (loss_windows.py), the master may return the value that the window
-specifies, and that reply closes the window. And a replaced master may keep serving for a limited time (service.py): its
-replies form a divergent branch of the history, which is later discarded.
-
-A durable shard commits every value that it returns, and neither exception may roll such a value back. That guarantee
-ends only with a takeover, or when a majority of members restarts with incomplete files.
+There are two exceptions. After a restart or a change of master, a *loss window* (owners.py) lets the item fall back to
+the value that the new process has, and the next reply closes the window. Whether that loss is allowed is a matter of
+promises.py. And a replaced master may keep serving for a limited time (service.py): its replies form a divergent branch
+of the history, which is later discarded. A durable shard has no such branch, except after a takeover.
 
 A replica may return any value that the item has had.
 """
@@ -18,7 +16,6 @@ from typing import NamedTuple
 
 import attrs
 
-from cluster.simulation.checkers.roles import TAKEOVERS
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Expiring, Item, Value, with_absence
@@ -26,11 +23,10 @@ from cluster.simulation.machines.node import Node
 
 
 class Window(NamedTuple):
-    """An open loss window, with the value that the item may fall back to and that value's version."""
+    """An open loss window, with the value that the item may fall back to."""
 
     name: str
     value: Value
-    version: int
 
 
 @attrs.define
@@ -47,16 +43,7 @@ class ItemHistory:
     main: Branch = attrs.field(factory=Branch)
     divergent: dict[Node, Branch] = attrs.field(factory=dict)
     committed: int = 0
-    """The last version that a durable shard has committed; 0: no promise holds."""
-    before_takeover: int | None = None
-    """The version that was committed at a takeover in the item's shard.
-
-    Nothing is promised until the world has converged.
-    """
-
-    def window_of(self, branch: Branch) -> Window | None:
-        """Return the loss window of a branch, unless it would roll back a committed value."""
-        return branch.window if branch.window and branch.window.version >= self.committed else None
+    """The last version that a durable shard has committed; 0: none."""
 
 
 class Attempt(NamedTuple):
@@ -76,11 +63,7 @@ class Replies(Rule):
         self.writes = 0
         self.lost: Counter[str] = Counter()
         """The number of times that an item has lost writes in each window."""
-        self.had_takeover = False
-        """True from a takeover until the world has converged. Both sides of a partition can have a majority then."""
         self._records: dict[Item, ItemHistory] = defaultdict(ItemHistory)
-        self._incomplete: set[Node] = set()
-        """The nodes that have restarted without complete files, until they have synchronised with an elected master."""
         self._unix_ms_max = 0
 
     def _branch(self, item: Item, node: Node) -> Branch:
@@ -90,14 +73,15 @@ class Replies(Rule):
 
     def possible(self, item: Item) -> list[Value]:
         """Return the values that the rightful master may have now."""
-        record = self._records[item]
-        window = record.window_of(record.main)
-        return record.main.values + ([window.value] if window else [])
+        main = self._records[item].main
+        return main.values + ([main.window.value] if main.window else [])
+
+    def committed_version(self, item: Item) -> int:
+        return self._records[item].committed
 
     def has_window(self, item: Item) -> bool:
         """Return whether an open loss window lets the item fall back on the rightful master."""
-        record = self._records[item]
-        return record.window_of(record.main) is not None
+        return self._records[item].main.window is not None
 
     def items_of_shard(self, node: Node) -> list[Item]:
         """Return the items whose rightful master is in the shard of this node."""
@@ -107,9 +91,10 @@ class Replies(Rule):
 
     def read(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         """Check the value that a master has returned to the item's client."""
+        self.world.checker.promises.note_service(node)  # It may have begun to serve in the present iteration.
         branch = self._branch(item, node)
         if value not in self._as_seen(branch.values, node, sent_ms):
-            window = self._records[item].window_of(branch)
+            window = branch.window
             if window is None or value not in self._as_seen([window.value], node, sent_ms):
                 older = f", or after {window.name!r} {short(window.value)}" if window else ""
                 self.world.fail(
@@ -152,10 +137,13 @@ class Replies(Rule):
         item.note(value)
         if branch is record.main and self._commits(item, node):
             record.committed = len(item.history) - 1
+        elif branch is record.main and not node.is_durable:
+            record.committed = 0
 
     def _commits(self, item: Item, node: Node) -> bool:
         """Return whether a reply from this node guarantees that the value is durable."""
-        return _waits_for_majority(item, node) and self._records[item].before_takeover is None
+        taken_over = self.world.checker.operator_acts.taken_over
+        return _waits_for_majority(item, node) and not (taken_over and taken_over & {*self.world.shard_of(node)})
 
     def _report_commit(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         if _waits_for_majority(item, node):
@@ -205,6 +193,7 @@ class Replies(Rule):
 
     def expect(self, item: Item, values: list[Value]) -> None:
         """Expect only these values, because an operator replaces the item. Its client must be idle."""
+        self.world.checker.promises.overwritten(item)
         # A replaced master keeps its own value, unless the command has reached it.
         divergent = {node: Branch(branch.values + values) for node, branch in self._records[item].divergent.items()}
         self._records[item] = ItemHistory(Branch(list(values)), divergent)
@@ -219,9 +208,9 @@ class Replies(Rule):
 
     # -- loss windows and divergent branches ------------------------------------------------------------
 
-    def open_window(self, item: Item, name: str, value: Value, version: int) -> None:
-        """Let the rightful master show an older value, unless a later one is committed."""
-        self._records[item].main.window = Window(name, value, version)
+    def open_window(self, item: Item, name: str, value: Value) -> None:
+        """Let the rightful master show an older value."""
+        self._records[item].main.window = Window(name, value)
 
     def fork_branch(self, item: Item, node: Node) -> None:
         """Fork a divergent branch for a replaced master, starting from the currently possible values."""
@@ -241,45 +230,9 @@ class Replies(Rule):
         for record in self._records.values():
             record.divergent.clear()
 
-    # -- the end of a promise ---------------------------------------------------------------------------
-
-    def end_promise(self, item: Item) -> None:
+    def end_guarantee(self, item: Item) -> None:
+        """Forget the committed version of an item that now belongs to an ordinary shard."""
         self._records[item].committed = 0
-
-    def committed_before_takeover(self, item: Item) -> Value:
-        """Return the last value that the item's shard has committed before a takeover, or its first value."""
-        return item.history[self._records[item].before_takeover or 0]
-
-    def on_log(self, node: Node, text: str) -> None:
-        """End the durability guarantee of a shard in which a node takes over."""
-        if text.startswith(TAKEOVERS):
-            self.had_takeover = True
-            for item in self.items_of_shard(node):
-                record = self._records[item]
-                record.before_takeover, record.committed = record.before_takeover or record.committed, 0
-
-    def started(self, node: Node) -> None:
-        """End the promises of a shard in which a majority, or a node of an ordinary shard, has lost writes."""
-        if not self.world.checker.files[node].is_whole:
-            self._incomplete.add(node)
-            shard = self.world.shard_of(node)
-            voters = max((len(other.shard.shard_config.members) for other in shard if other.is_durable), default=0)
-            if len(self._incomplete.intersection(shard)) > voters // 2:
-                for item in self.items_of_shard(node):
-                    self.end_promise(item)
-
-    def after_iteration(self, node: Node) -> None:
-        if node in self._incomplete and node.is_durable and node.shard.is_confirmed_by_master:
-            self._incomplete.remove(node)
-
-    def at_rest(self) -> None:
-        """Restore the guarantee of durable shards, and end it for shards that have become ordinary."""
-        self.had_takeover = False
-        self._incomplete.clear()
-        for item, record in self._records.items():
-            record.before_takeover = None
-            if not self.world.checker.owners.of[item.slot].node.is_durable:
-                self.end_promise(item)
 
 
 def _proves_last_write(item: Item, branch: Branch, value: Value) -> bool:

@@ -20,8 +20,6 @@ TAKES_OVER_ALONE: Final = "Durable shard: taking over without a majority"
 TAKEOVERS: Final = ("Taking over the master", TAKES_OVER_ALONE)
 _FORCED: Final = ("Forced failover user request accepted", "MASTER MODE enabled (user", *TAKEOVERS)
 _PLANNED: Final = ("All master replication stream processed", "Failover request received for replid")
-RESTORE: Final = b"restore\n"
-"""The content of the record of a node's files that declares a restore."""
 _ELECTION: Final = "Starting a failover election"
 _BALANCES_ZONES: Final = "Cluster members: taking over from"
 _MIGRATES: Final = "Migrating to orphaned master"
@@ -33,18 +31,12 @@ class Role:
     """A token that a replica takes over from its master."""
     has_complete_data: bool = True
     """False for a replica that has started without keys or has dropped them, until its next synchronisation."""
-    has_loaded_keys: bool = False
-    """True if this process has started with keys. They may have expired since."""
-    is_declared: bool = False
-    """True if an operator has declared a restore before this start."""
     synced_with: tuple[Node, int] | None = None
     """The last master with which this process has been in sync, and that master's start count."""
     planned_ms: int = 0
     """The time at which it began to replace a master that had not failed; 0: not since it became a replica."""
     forced_ms: int = 0
     """The same for a manual failover that does not ask the master."""
-    left_by: tuple[Node, int] | None = None
-    """The master that shut down gracefully while this process was in sync, and that master's start count."""
 
 
 class Roles(Rule):
@@ -55,7 +47,6 @@ class Roles(Rule):
         self.balanced_ms: dict[Node, int] = {}
         """The time at which each replica has last begun a failover to balance the zones."""
         self._master_hosts: dict[Node, str | None] = {}
-        self._stopping_ms: dict[Node, int] = {}
 
     def __getitem__(self, node: Node) -> Role:
         return self._roles[node]
@@ -71,29 +62,18 @@ class Roles(Rule):
         """Return whether a node has just begun to replace a master that works."""
         return self.world.now_ms - self[node].planned_ms <= MANUAL_FAILOVER_MS and not self.is_forced(node)
 
-    def before_start(self, node: Node) -> None:
-        self[node].is_declared = node.disk.read(node.record_path) == RESTORE
-
     def started(self, node: Node) -> None:
         # An empty node with cluster-members rejoins the shard of the node that it replaces.
         knows_no_peers = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
-        has_keys = node.key_count > 0
-        before = self[node]
-        self._roles[node] = Role(object() if knows_no_peers else before.shard, node.is_master or has_keys, has_keys)
-        self[node].is_declared = before.is_declared
+        self._roles[node] = Role(object() if knows_no_peers else self[node].shard, node.is_master or node.key_count > 0)
         self._master_hosts.pop(node, None)
-        self._stopping_ms.pop(node, None)
 
     def after_iteration(self, node: Node) -> None:
         host = node.replication.state.master_host
         if host != self._master_hosts.get(node):
             self._master_hosts[node], role = host, self[node]
             if node.master is not node and not _has_outdated_address(node):
-                if not self.are_of_one_shard(node, node.master) and node.is_ready and not node.is_loading:
-                    self.world.checker.changed_shard(node)
                 role.shard, role.planned_ms, role.forced_ms = self[node.master].shard, 0, 0
-        if node.server.stopping.in_progress:
-            self._stopping_ms.setdefault(node, self.world.now_ms)
 
     def on_log(self, node: Node, text: str) -> None:
         role = self[node]
@@ -101,7 +81,7 @@ class Roles(Rule):
             role.has_complete_data = False
         elif text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
             role.has_complete_data, role.synced_with = True, (node.master, node.master.incarnation)
-            role.shard, role.left_by = self[node.master].shard, None
+            role.shard = self[node.master].shard
         elif text.startswith(_FORCED):
             role.forced_ms = self.world.now_ms
         elif text.startswith(_PLANNED):
@@ -114,17 +94,6 @@ class Roles(Rule):
             master = node.state.myself.master
             has_failed = master is None or master.is_fail
             role.planned_ms = 0 if has_failed else self.world.now_ms
-
-    def ended(self, node: Node) -> None:
-        """Note the replicas for which a master has waited. As Redis, it waits for ``shutdown-timeout`` at most."""
-        if not node.has_started or node.process.exit_code or (shutdown := node.server.stopping.options) is None:
-            return
-        waited_ms = self.world.now_ms - self._stopping_ms.get(node, self.world.now_ms)
-        if not shutdown.now and waited_ms < (node.settings.shutdown_timeout - 1) * 1000:
-            for replica in node.replication.feed.replicas:
-                other = self.world.node_at(replica.name.partition(":")[0])
-                if other is not None and other.is_ready and other.replication.state.link_up:
-                    self[other].left_by = node, node.incarnation
 
 
 def _has_outdated_address(replica: Node) -> bool:

@@ -44,9 +44,6 @@ class Rule:
     def on_sentinel_log(self, sentinel: Sentinel, text: str) -> None:
         """Called with each line of a Sentinel's log."""
 
-    def changed_shard(self, node: Node) -> None:
-        """Called when a running server begins to follow a master of another shard."""
-
     def ended(self, node: Node) -> None:
         """Called when a server's process has ended. Its memory can still be inspected."""
 
@@ -60,6 +57,9 @@ class Rule:
 
     def on_data(self, end: Endpoint, data: bytes) -> None:
         """Called with all other bytes that a machine sends."""
+
+    def requested(self, node: Node, command: str) -> None:
+        """Called with each command that an operator sends from a node's own machine."""
 
     # -- clients ----------------------------------------------------------------------------------------
 

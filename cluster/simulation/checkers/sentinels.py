@@ -4,6 +4,7 @@
   never reached the disk and was forgotten in a restart.
 - Unless the disk fails, a vote is persisted before it is sent or counted, and a new master's epoch before it is
   announced.
+- An elected leader chooses a replica without the master's data only after it has waited for ``failover-timeout``.
 - A Sentinel enters TILT only after its process was suspended.
 """
 
@@ -11,7 +12,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from typing import Final, Literal
+from typing import Final
 
 import attrs
 
@@ -44,8 +45,6 @@ class SentinelElections(Rule):
     def _init_state(self) -> None:
         self.leaders: dict[int, Sentinel] = {}
         """The elected Sentinel of each epoch."""
-        self.choices: dict[Node, Literal["failover", "last resort"]] = {}
-        """The replicas that elected leaders have chosen. A last resort follows a wait of ``failover-timeout``."""
         self._voters: dict[Sentinel, Voter] = defaultdict(Voter)
 
     def before_start(self, node: Node) -> None:
@@ -76,8 +75,8 @@ class SentinelElections(Rule):
                 self._check_vote(sentinel, leader, int(epoch))
             case ["+elected-leader", *_] if not voter.is_manual_failover:
                 self._check_leader(sentinel)
-            case ["+selected-slave", _, _, ip, *_]:
-                self._note_choice(sentinel, ip)
+            case ["+selected-slave", _, _, ip, *_] if not voter.is_manual_failover:
+                self._check_choice(sentinel, ip)
             case ["+promoted-slave", *_]:
                 self._check_saved(sentinel, "config-epoch", sentinel.watched.config_epoch)
             case ["+tilt", *_] if sentinel.resumed_ms < sentinel.started_ms:
@@ -104,11 +103,13 @@ class SentinelElections(Rule):
         if is_second and not any(epoch in voter.forgotten for voter in voters):
             self.world.fail(f"epoch {epoch} has two leaders")
 
-    def _note_choice(self, sentinel: Sentinel, ip: str) -> None:
+    def _check_choice(self, sentinel: Sentinel, ip: str) -> None:
         replica, watched = self.world.node_at(ip), sentinel.watched
         assert replica is not None
-        if self._voters[sentinel].is_manual_failover:
-            self.choices.pop(replica, None)
-        else:
-            down_ms = sentinel.now_ms - (watched.s_down_since_ms or 0)
-            self.choices[replica] = "last resort" if down_ms >= watched.failover_timeout_ms else "failover"
+        has_waited = sentinel.now_ms - (watched.s_down_since_ms or 0) >= watched.failover_timeout_ms
+        # The Sentinel knows the replica from its last INFO, which can be of an earlier process.
+        is_known = self.world.now_ms - replica.started_ms > watched.down_after_ms and replica.is_ready
+        if is_known and not (
+            has_waited or replica.saves_nothing or self.world.checker.roles[replica].has_complete_data
+        ):
+            self.world.fail(f"{sentinel} chooses {replica}, which lacks the master's data")

@@ -46,8 +46,6 @@ class StateHistory:
         self._node = node
         self.states = [State({}, {})]
         self.versions: Versions = {}
-        self.best: Versions = {}
-        """The greatest versions since the server last loaded a data set or changed its shard."""
         self.is_whole: bool = True
         """False after a restart whose files guarantee less than the last process had, until a full sync or a write."""
         self.is_edited: bool = False
@@ -82,7 +80,6 @@ class StateHistory:
             if (value := values.get(item)) != before.values.get(item):
                 version = item.version_of(value, self.versions.get(item, 0))
                 self.versions = self.versions | {item: version}
-                self.best[item] = max(version, self.best.get(item, 0))
         sent = None if is_loaded else {item: len(item.history) - 1 for item in items}
         state = State(values, self.versions, libraries_of(node), sent, node.world.now_ms)
         if is_loaded or (values, state.libraries, sent) != (before.values, before.libraries, before.sent):
@@ -94,18 +91,13 @@ class StateHistory:
         items = self._node.world.clients.items
         self.versions = {item: item.version_of(self.values.get(item), like.versions.get(item, 0)) for item in items}
         self.states[-1] = self.states[-1]._replace(versions=self.versions)
-        self.best, self.is_replacing = dict(self.versions), False
+        self.is_replacing = False
 
     def take_over(self, items: list[Item]) -> None:
         """Forget the earlier values of items whose slot comes from another shard, and may have been here before."""
         self.read_memory()
         latest = {item: item.version_of(self.values.get(item), len(item.history) - 1) for item in items}
-        self.versions, self.best = self.versions | latest, self.best | latest
-
-    def change_shard(self) -> None:
-        """Forget the values that the server has dropped. Its former shard may have migrated them to the new one."""
-        self.read_memory()
-        self.best = dict(self.versions)
+        self.versions = self.versions | latest
 
     # -- reading ----------------------------------------------------------------------------------------
 

@@ -86,6 +86,6 @@ class Takeovers(Rule):
         for item in replies.items_of_shard(holder):
             value = item.value_on(successor)
             is_behind_holder = value not in item.since(item.value_on(holder))
-            lacks_committed_write = value not in item.since(replies.committed_before_takeover(item))
+            lacks_committed_write = value not in item.since(item.history[replies.committed_version(item)])
             if is_behind_holder and lacks_committed_write:
                 self.world.fail(f"{event}, and a committed write of {item} is lost")

@@ -27,6 +27,7 @@ REFUSALS: Final = frozenset(
         "MOVED",
         "ASK",
         "TRYAGAIN",
+        "BUSY",
         "CLUSTERDOWN",
         "LOADING",
         "BUSY",
@@ -119,9 +120,14 @@ class Client:
         write = self._workload.write(Turn(self.item.keys[0], value, self._operations, unix_ms, self._rng, padding))
         attempt = self._checker.sent(self.item, master, [*write.passes, write.value], write.if_missing)
         outcomes: list[Outcome] = []
+        promises = self._world.checker.promises
+        if not write.entries:
+            promises.overwritten(self.item)
 
-        def on_outcome(outcome: Outcome) -> None:
+        def on_outcome(outcome: Outcome, entries: tuple[bytes, ...] = write.entries[:1]) -> None:
             outcomes.append(outcome)
+            for entry in entries if isinstance(outcome, list) else ():
+                promises.appended(self.item, master, entry)
             if write.waiter and len(outcomes) < 2:
                 return None
             errors = [each for each in outcomes if isinstance(each, Exception)]
@@ -144,7 +150,8 @@ class Client:
                 connection.send([["PING"]], lambda _replies: None)
 
         if write.waiter:
-            self._send([list(write.waiter)], on_outcome, self._connect(self._node, self._port))
+            second = self._connect(self._node, self._port)
+            self._send([list(write.waiter)], lambda outcome: on_outcome(outcome, write.entries[1:]), second)
             self._world.scheduler.after(0, send)  # The node must accept that connection first, or nothing waits.
         else:
             send()

@@ -41,8 +41,12 @@ class Turn(NamedTuple):
     """The end of every third word. With it, large collections are larger too."""
 
     @property
+    def entry(self) -> bytes:
+        return b"<%d>" % self.number
+
+    @property
     def word(self) -> bytes:
-        return b"<%d>" % self.number + self.padding * (self.number % 3 == 0)
+        return self.entry + self.padding * (self.number % 3 == 0)
 
     @property
     def twin(self) -> bytes:
@@ -72,6 +76,8 @@ class Write(NamedTuple):
     """A blocking command that a second connection sends first. If it gets nothing, the last of ``passes`` remains."""
     if_missing: tuple[Value, ...] = ()
     """The value that it leaves instead if the item expires or is evicted after the read."""
+    entries: tuple[bytes, ...] = ()
+    """The unique words that it appends, the waiter's last. A write without any may remove the earlier ones."""
 
 
 def _delete(turn: Turn) -> Write:
@@ -100,7 +106,15 @@ def string(turn: Turn) -> Write:
 
 
 def log(turn: Turn) -> Write:
-    return Write([["APPEND", turn.key, turn.word]], (turn.value or b"") + turn.word)
+    return Write([["APPEND", turn.key, turn.word]], (turn.value or b"") + turn.word, entries=(turn.entry,))
+
+
+def two_writers(turn: Turn) -> Write:
+    """Append to one key on two connections at once. Either word can come first, or stay alone after a failure."""
+    text, own, other = turn.value or b"", turn.entry, b"<%d+>" % turn.number
+    both = Unknown(lambda value: value in (text + own + other, text + other + own))
+    passes, rival = (text + own, text + other), ("APPEND", turn.key, other)
+    return Write([["APPEND", turn.key, own]], both, passes, rival, entries=(own, other))
 
 
 def call(turn: Turn) -> Write:

@@ -202,6 +202,8 @@ class Node(Host):
             self._idle[port].append(connection)
             on_replies(replies)
 
+        for words in requests:
+            self.world.checker.requested(self, " ".join(word for word in words if isinstance(word, str)))
         connection.send(requests, answered)
 
     def command(self, *words: Word, wait_ms: int = 0) -> Any:
@@ -345,6 +347,10 @@ class Node(Host):
         """Return whether it also accepts requests for that slot."""
         is_up = not self.in_cluster or self.state.health is ClusterHealth.OK
         return self.claims(slot) and self.is_awake and not self.is_loading and is_up
+
+    def accepts(self, slot: int) -> bool:
+        """Return whether it serves that slot, in a durable shard as its elected master."""
+        return self.serves(slot) and (not self.is_durable or (self.leads and self.admits_clients()))
 
     def has_logged(self, text: str) -> bool:
         return any(text in line for line in self.log)

@@ -132,6 +132,7 @@ class Load(Job):
         self._on_the_way, self.arrived = {item: self._intermediate_values(item) for item in chosen}, set()
         self._due = list(filter(self._is_due, chosen))
         for item, values in self._on_the_way.items():
+            self.world.checker.promises.overwritten(item)
             for value in values:
                 item.note(value)
 

@@ -50,6 +50,8 @@ def flush(world: World, nodes: list[Node], *options: str) -> None:
 def _flush(world: World, node: Node, options: tuple[str, ...]) -> None:
     checker, answers = world.checker, list[Reply]()
     attempts = [checker.replies.sent(item, node, [None], ()) for item in world.clients.items if node.claims(item.slot)]
+    for attempt in attempts:
+        checker.promises.overwritten(attempt.item)
 
     def on_replies(replies: list[Reply]) -> None:
         answers.extend(replies)

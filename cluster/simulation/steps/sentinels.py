@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.simulation.checkers.roles import RESTORE
+from cluster.simulation.checkers.operator_acts import RESTORE
 from cluster.simulation.checkers.syncs import LOG_DIRECTORY, MANIFEST
 from cluster.simulation.clients.items import with_absence
 from cluster.simulation.machines.node import DIR, PORT, Node

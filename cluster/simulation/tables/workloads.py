@@ -81,6 +81,7 @@ _JSON: Final = Workload(
 WORKLOADS: Final = {
     "strings": Workload("Clients set, extend and delete strings.", writes.string),
     "log": Workload("Clients extend strings, and never delete them.", writes.log),
+    "two-writers": Workload("Two clients extend one string at once.", writes.two_writers, weight=3),
     # Other clients never delete all their keys at once. A master is empty only in a seed that draws no second workload.
     "tides": Workload("Clients fill and empty whole shards.", _tide, weight=10),
     "large-values": Workload("Clients write values of up to 70 kB.", writes.large),

@@ -1,0 +1,145 @@
+"""Records which machines and links the injected faults have hindered, and which slots could be served despite them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import Final
+
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.machines.node import Node
+
+NOTICEABLE_MS: Final = 100
+"""A delay of the network or of a disk that counts as a fault."""
+
+
+class Health(Rule):
+    def _init_state(self) -> None:
+        self.served_ms: dict[int, int] = {}
+        """The last time at which a master in reach of a majority has served each slot."""
+        self.has_seen_fault = False
+        """True if any machine or link has been hindered since the world was last at rest."""
+        self.changed_ms = 0
+        """The last time at which a machine has become healthy or unhealthy."""
+        self._healthy: list[Node] = []
+        self._hindered_ms: dict[Node, int] = defaultdict(int)
+        self._cut_ms: dict[tuple[str, str], int] = defaultdict(int)
+        self._in_sync: dict[int, dict[Node, int]] = {}
+        """The replicas that were in sync when each slot was last served, with the start counts of their processes."""
+
+    def before_start(self, node: Node) -> None:
+        self._hindered_ms[node] = self.changed_ms = self.world.now_ms
+
+    def ended(self, node: Node) -> None:
+        self._hindered_ms[node], self.has_seen_fault = self.world.now_ms, True
+
+    def at_rest(self) -> None:
+        self.has_seen_fault = False
+
+    def poll(self) -> None:
+        world, network = self.world, self.world.network
+        delay_ms = max(network.delay_ms[1], world.bus.uneven_ms, *world.bus.late_ms.values())
+        is_slow = network.lost_percent or delay_ms >= NOTICEABLE_MS
+        healthy = [machine for machine in (*world.nodes, *world.sentinels) if not is_slow and _works(machine)]
+        for machine in (*world.nodes, *world.sentinels):
+            if machine not in healthy:
+                self._hindered_ms[machine], self.has_seen_fault = world.now_ms, True
+        for pair in (*network.cut, *network.rejected):
+            self._cut_ms[pair], self.has_seen_fault = world.now_ms, True
+        healthy = self._connected(healthy) if network.cut or network.rejected else healthy
+        if healthy != self._healthy:
+            self._healthy, self.changed_ms = healthy, world.now_ms
+
+    def _connected(self, machines: list[Node]) -> list[Node]:
+        """Leave out the machine with the most broken links, until all reach each other."""
+
+        def broken_links(one: Node) -> int:
+            return sum(not self.world.network.is_reachable(one, other) for other in machines)
+
+        while machines and broken_links(worst := max(machines, key=broken_links)):
+            machines.remove(worst)
+        return machines
+
+    # -- reach ------------------------------------------------------------------------------------------
+
+    def has_reached(self, holder: Node, node: Node, since_ms: int) -> bool:
+        """Return whether no fault has hindered ``holder``, or its links with ``node``, from a time on."""
+        self.poll()
+        times = self._cut_ms[holder.ip, node.ip], self._cut_ms[node.ip, holder.ip], holder.resumed_ms, node.resumed_ms
+        return max(self._hindered_ms[holder], *times) < since_ms
+
+    def was_troubled(self, node: Node, since_ms: int) -> bool:
+        """Return whether a fault has hit a node or its links after a time, so lately that a failover follows."""
+        cuts = (at_ms for pair, at_ms in self._cut_ms.items() if node.ip in pair)
+        last_ms = max(self._hindered_ms[node], node.resumed_ms, *cuts)
+        return last_ms > max(since_ms, self.world.now_ms - self.world.patience_ms) and self.has_seen_fault
+
+    # -- recovery ---------------------------------------------------------------------------------------
+
+    @property
+    def timeout_ms(self) -> int:
+        """The longest node timeout, or the longer of the Sentinels' down-after time and failover timeout."""
+        watched = [sentinel.watched for sentinel in self.world.sentinels if sentinel.is_ready]
+        timeouts = [max(each.down_after_ms, each.failover_timeout_ms) for each in watched]
+        return max(timeouts or [node.settings.cluster_node_timeout for node in self.world.nodes if node.has_started])
+
+    def recoverable_slots(self) -> dict[int, list[Node]]:
+        """Return the slots without service for which a majority is healthy, each with the healthy nodes of its shard.
+
+        A cluster that requires full coverage serves nothing while one of its shards cannot recover.
+        """
+        world, found = self.world, dict[int, list[Node]]()
+        for slot, (master, _) in world.checker.owners.of.items():
+            if not self._note_service(slot, master):
+                copies = [node for node in world.shard_of(master) if node in self._healthy]
+                found[slot] = copies if _is_majority(self._healthy, self._voters(master)) else []
+        is_doomed = any(not any(self.is_current_copy(node, slot) for node in found[slot]) for slot in found)
+        needs_all = any(node.in_cluster and node.settings.cluster_require_full_coverage for node in self._healthy)
+        return {} if is_doomed and needs_all else found
+
+    def is_current_copy(self, node: Node, slot: int) -> bool:
+        """Return whether a node is the slot's master, a member of its durable shard, or was in sync to the end."""
+        was_in_sync = self._in_sync.get(slot, {}).get(node) == node.incarnation
+        return was_in_sync or node.is_durable or self.world.checker.owners.is_master_of(slot, node)
+
+    def _note_service(self, slot: int, master: Node) -> bool:
+        """Return whether the rightful master of a slot serves, in reach of a majority."""
+        if not master.accepts(slot):
+            return False
+        network = self.world.network
+        if network.cut or network.rejected:
+            voters = self._voters(master)
+            if not _is_majority([voter for voter in voters if network.is_reachable(master, voter)], voters):
+                return False
+        self.served_ms[slot] = self.world.now_ms
+        replicas = (node for node in self.world.nodes if node.is_ready and node.master is master)
+        self._in_sync[slot] = {
+            node: node.incarnation
+            for node in replicas
+            if node.replication.state.link_up and node.is_awake and network.is_reachable(node, master)
+        }
+        return True
+
+    def _voters(self, master: Node) -> list[Node]:
+        """Return the machines of which a majority can replace a master. Plain replication has only the master."""
+        world = self.world
+        if not master.in_cluster:
+            return [*world.sentinels] or [master]
+        if master.is_durable:
+            return world.shard_of(master)
+        return list(dict.fromkeys(owner.node for owner in world.checker.owners.of.values()))
+
+
+def _is_majority(machines: list[Node], voters: list[Node]) -> bool:
+    return 2 * sum(voter in machines for voter in voters) > len(voters)
+
+
+def _works(machine: Node) -> bool:
+    """Return whether a machine runs, and no fault of its disk, its connections or its password hinders it."""
+    if not (machine.is_ready and machine.is_awake) or machine.has_lost_proxy:
+        return False
+    world, settings = machine.world, machine.settings
+    is_stalled = any(end.stalled_until_ms > world.now_ms for end in machine.endpoints)
+    is_closed = any(ip == machine.ip for ip, _port in world.network.closed_ports)
+    is_locked_out = settings.masterauth and not settings.requirepass
+    has_bad_disk = machine.has_bad_disk or machine.disk.sync_ms >= NOTICEABLE_MS
+    return not (is_stalled or is_closed or is_locked_out or has_bad_disk)

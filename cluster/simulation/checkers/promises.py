@@ -1,0 +1,336 @@
+"""The four promises of docs/how-it-works/consistency.md, and the only waivers from them.
+
+1. Best copy. No node begins to serve without an acknowledged write that a node within its reach holds.
+2. No silent loss. A process that drops an acknowledged write keeps it in a file.
+3. Durable. A durable shard never serves without an acknowledged write.
+4. Recovery. While a majority and one copy are healthy, service returns within a stated time, without an operator,
+   even if the other faults stay.
+
+The first two follow *entries*: the unique words that clients append to strings. A node holds such a write if its value
+contains the word. For example, master A acknowledges ``<7>`` and restarts from an older snapshot. If it begins to serve
+without ``<7>`` although its healthy replica B has it, it breaks the first promise. If B was partitioned, the write is
+lost, and B breaks the second promise unless it saves ``<7>`` to a file when it resyncs.
+
+The promises are judged by what the clients and the operator have done (operator_acts.py), by the injected faults
+(health.py), and by what each process and disk holds. No log is read, and no decision of a server is repeated. A breach
+that no row of WAIVERS covers is a bug of the server.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from cluster.simulation.checkers.kept_files import has_in_file
+from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.clients.items import Item, Value, with_absence
+from cluster.simulation.machines.node import Node
+
+if TYPE_CHECKING:
+    from cluster.simulation.checkers.invariant_checker import InvariantChecker
+
+REACH_MS: Final = 1000
+"""A node is within reach if no fault has hindered it for so long, or since the start of a restarted master."""
+FILE_MS: Final = 3000
+"""The time in which a child process writes the file of dropped writes."""
+RECOVERY_TIMEOUTS: Final = 6
+RECOVERY_MS: Final = 5000
+RESTART_MS: Final = 45_000
+"""The stated time of a recovery is the sum of the first two, and of the third if a node of the shard has restarted."""
+
+
+class Promise(enum.Flag):
+    BEST_COPY = enum.auto()
+    NO_SILENT_LOSS = enum.auto()
+    DURABLE = enum.auto()
+    RECOVERY = enum.auto()
+
+
+class Breach(NamedTuple):
+    """An event that contradicts a promise."""
+
+    checker: InvariantChecker
+    promise: Promise
+    slot: int
+    node: Node
+    """The node that begins to serve, that drops a write, or that is a healthy copy and does not take over."""
+    holder: Node
+    """The node that has the write which ``node`` lacks. Only the first promise has a second node."""
+
+    @property
+    def shard(self) -> list[Node]:
+        return self.checker.world.shard_of(self.node)
+
+
+class Waiver(NamedTuple):
+    """A case in which the manual withdraws some promises, with the sentence that says so."""
+
+    promises: Promise
+    quote: str
+    applies: Callable[[Breach], object]
+
+
+def _is_unknown_replica(case: Breach) -> bool:
+    node, checker = case.node, case.checker
+    is_unknown = case.holder.master is not node or node in checker.operator_acts.erased
+    return is_unknown and node in checker.promises.restarted and not node.in_cluster
+
+
+def _is_split_brain(case: Breach) -> bool:
+    """Either the node that serves has been replaced, or it replaces a master that has lately been unavailable."""
+    owners, (former, since_ms) = case.checker.owners, case.checker.owners.former[case.slot]
+    replaces_holder = former is case.holder and case.checker.health.was_troubled(former, since_ms)
+    return replaces_holder or not owners.is_master_of(case.slot, case.node)
+
+
+def _has_lost_most_disks(case: Breach) -> bool:
+    return 2 * len(case.checker.operator_acts.changed_files.intersection(case.shard)) > len(case.shard)
+
+
+def _cannot_write_file(case: Breach) -> bool:
+    node, dropped_ms = case.node, case.checker.world.now_ms - FILE_MS
+    return node.has_bad_disk or max(node.bad_disk_ms, node.ended_ms) >= dropped_ms - REACH_MS
+
+
+WAIVERS: Final = {
+    "forced promotion": Waiver(
+        Promise.BEST_COPY,
+        "A promotion that an operator forces does not wait for the node with the most data.",
+        lambda case: case.node in case.checker.operator_acts.forced,
+    ),
+    "restore": Waiver(
+        Promise.BEST_COPY,
+        "Files that an operator has restored, or left with `SHUTDOWN NOSAVE`, win on a node that is still the master, "
+        "or if the restore is declared.",
+        lambda case: case.node in case.checker.operator_acts.restored,
+    ),
+    "like Redis": Waiver(
+        Promise.BEST_COPY,
+        "With `failover-behavior redis`, a restarted master serves its own files, whatever its replicas hold.",
+        lambda case: case.node.fails_over_like_redis and case.node in case.checker.promises.restarted,
+    ),
+    "unknown replica": Waiver(
+        Promise.BEST_COPY,
+        "Outside a cluster, a restarted master asks only its own replicas, and may not find them if its files were "
+        "deleted.",
+        _is_unknown_replica,
+    ),
+    "split brain": Waiver(
+        Promise.BEST_COPY,
+        "A master that is replaced while it is unavailable can serve until it hears of that, and its successor lacks "
+        "those writes.",
+        _is_split_brain,
+    ),
+    "key-by-key migration": Waiver(
+        Promise.BEST_COPY | Promise.NO_SILENT_LOSS,
+        "As in Redis, a failure during a key-by-key migration can leave a key at both masters, or at neither.",
+        lambda case: case.slot in case.checker.owners.importers and case.checker.health.has_seen_fault,
+    ),
+    "no files": Waiver(
+        Promise.NO_SILENT_LOSS,
+        "A node without persistence, or with `save-lost-writes no`, need not write that file.",
+        lambda case: case.node.saves_nothing or not case.node.settings.save_lost_writes,
+    ),
+    "unfinished file": Waiver(
+        Promise.NO_SILENT_LOSS,
+        "The file is missing if the disk fails, or the node ends, before it is complete.",
+        _cannot_write_file,
+    ),
+    "guarantee given up": Waiver(
+        Promise.DURABLE,
+        "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`.",
+        lambda case: case.checker.operator_acts.gave_up_durability.intersection(case.shard),
+    ),
+    "lost majority": Waiver(
+        Promise.DURABLE,
+        "The guarantee also ends if most members of the shard lose their files, or get older ones.",
+        _has_lost_most_disks,
+    ),
+    "stale replica": Waiver(
+        Promise.RECOVERY,
+        "A replica need not take over if it was not in sync when its master failed, or has restarted since.",
+        lambda case: not case.checker.health.is_current_copy(case.node, case.slot),
+    ),
+}
+
+
+def _is_aof_after_crash(case: Breach) -> bool:
+    node = case.node
+    return node in case.checker.promises.restarted and node.server.aof_adapter.has_loaded_aof
+
+
+EXPECTED_BUGS: Final = {"AOF master without a refill": Waiver(Promise.BEST_COPY, "", _is_aof_after_crash)}
+"""The open bugs of docs/reference/known-issues.md that would otherwise fail most seeds."""
+
+
+class Drop(NamedTuple):
+    """Acknowledged writes that a process has dropped, and that no file is known to have."""
+
+    node: Node
+    item: Item
+    entries: list[bytes]
+    at_ms: int
+
+
+class Promises(Rule):
+    def _init_state(self) -> None:
+        self.waived: Counter[str] = Counter()
+        """The number of breaches that each waiver has covered."""
+        self.outages: dict[int, int] = {}
+        """The slots that nobody serves although a majority and a copy are healthy, each with the time since when."""
+        self.restarted: set[Node] = set()
+        """The nodes whose process has neither served nor been a replica yet."""
+        self._entries: dict[Item, list[bytes]] = defaultdict(list)
+        """The acknowledged entries."""
+        self._kept: dict[Item, list[bytes]] = defaultdict(list)
+        """Those of them that the rightful master has had whenever it served."""
+        self._served: dict[Node, list[int]] = defaultdict(list)
+        self._values: dict[Node, dict[Item, Value]] = {}
+        self._drops: list[Drop] = []
+
+    def _waiver_of(self, promise: Promise, slot: int, node: Node, holder: Node) -> str | None:
+        case = Breach(self.world.checker, promise, slot, node, holder)
+        rows = (WAIVERS | EXPECTED_BUGS).items()
+        return next((name for name, row in rows if promise in row.promises and row.applies(case)), None)
+
+    def _breach(self, promise: Promise, slot: int, node: Node, text: str, holder: Node | None = None) -> None:
+        title = str(promise.name).replace("_", " ").capitalize()
+        if (waiver := self._waiver_of(promise, slot, node, holder or node)) is None:
+            self.world.fail(f"{title}: {node} {text}")
+        self.waived[waiver] += 1
+        self.world.trace("checker", f"{title} is waived ({waiver}): {node} {text}")
+
+    # -- what clients have written ----------------------------------------------------------------------
+
+    def appended(self, item: Item, node: Node, entry: bytes) -> None:
+        """Note that a master has acknowledged an entry."""
+        self._entries[item].append(entry)
+        if self.world.checker.owners.is_master_of(item.slot, node):
+            self._kept[item].append(entry)
+
+    def overwritten(self, item: Item) -> None:
+        """Note that a client or an operator has sent a write that may remove the entries."""
+        self._entries[item].clear()
+        self._kept[item].clear()
+
+    def before_start(self, node: Node) -> None:
+        self.restarted.add(node)
+        self._served.pop(node, None)
+        self._values.pop(node, None)
+
+    def after_iteration(self, node: Node) -> None:
+        self.note_service(node)
+        if self.world.checker.files.shows_data(node):
+            values = self.world.checker.files[node].values
+            before, self._values[node] = self._values.get(node, values), values
+            if before is not values:
+                self._note_drops(node, before, values)
+
+    # -- 1. Best copy, and 3. Durable -------------------------------------------------------------------
+
+    def note_service(self, node: Node) -> None:
+        """Check the slots that a node has begun to serve."""
+        served = [slot for slot in self.world.slots if node.accepts(slot)] if node.is_master else []
+        before, self._served[node] = self._served[node], served
+        for item in self.world.clients.items if served != before else ():
+            if item.slot in served and item.slot not in before:
+                others = [other for other in self.world.nodes if other.is_ready and self._kept[item]]
+                self._check_best_copy(node, item, {other: item.value_on(other) for other in others})
+                if self.world.checker.owners.is_master_of(item.slot, node):  # A replaced durable one sends no reply.
+                    self._kept[item] = _held(self._kept[item], item.value_on(node))
+                    self._check_durable(node, item)
+        if served or node.replication.state.is_replica:
+            self.restarted.discard(node)
+
+    def _check_durable(self, node: Node, item: Item) -> None:
+        version = self.world.checker.replies.committed_version(item)
+        if not any(item.has_had(value, version) for value in with_absence([item.value_on(node)])):
+            self._breach(Promise.DURABLE, item.slot, node, f"serves without a committed write of {item}")
+
+    def _check_best_copy(self, node: Node, item: Item, values: dict[Node, Value]) -> None:
+        """Compare a master's value of an item with those of other nodes."""
+        lacking = _lacking(self._kept[item], item.value_on(node))
+        for holder in self._within_reach(node, item.slot) if lacking else ():
+            if held := _held(lacking, values.get(holder)):
+                text = f"serves without the write {held[0].decode()} of {item}, which {holder} holds"
+                self._breach(Promise.BEST_COPY, item.slot, node, text, holder)
+
+    def _within_reach(self, node: Node, slot: int) -> list[Node]:
+        """Return the nodes that no fault separates from a node, of its shard and of the slot's former master."""
+        world, health = self.world, self.world.checker.health
+        since_ms = node.started_ms if node in self.restarted else world.now_ms - REACH_MS
+        others = dict.fromkeys(world.shard_of(node) + world.shard_of(world.checker.owners.former[slot].node))
+        return [other for other in others if other is not node and health.has_reached(other, node, since_ms)]
+
+    def demands_all_writes(self, slot: int, former: Node, successor: Node) -> bool:
+        """Return whether a new master must have all that the former one holds. That includes deletions."""
+        is_near = former in self._within_reach(successor, slot)
+        return is_near and self._waiver_of(Promise.BEST_COPY, slot, successor, former) is None
+
+    # -- 2. No silent loss ------------------------------------------------------------------------------
+
+    def _note_drops(self, node: Node, before: dict[Item, Value], after: dict[Item, Value]) -> None:
+        checker = self.world.checker
+        for item, value in before.items():
+            now = after.get(item)
+            if not self._entries[item] or (type(now) is type(value) is bytes and now.startswith(value)):
+                continue
+            master = checker.owners.of[item.slot].node
+            if node.master is master and master in self.restarted and master.is_ready:
+                self._check_best_copy(master, item, {node: value})  # It serves its replicas before its clients.
+            dropped = _lacking(_held(self._entries[item], value), now)
+            if entries := _lacking(dropped, checker.files[master].values.get(item)):
+                self._drops.append(Drop(node, item, entries, self.world.now_ms))
+        self._check_drops()
+
+    def _check_drops(self) -> None:
+        drops, self._drops = self._drops, []
+        for node, item, entries, at_ms in drops:
+            for other in self.world.nodes:
+                if other.is_ready and not other.is_loading:
+                    entries = _lacking(entries, item.value_on(other))
+            if not (entries := [each for each in entries if not has_in_file(self.world.nodes, item, each)]):
+                continue
+            if self.world.now_ms - at_ms < FILE_MS and not self._waiver_of(
+                Promise.NO_SILENT_LOSS, item.slot, node, node
+            ):
+                self._drops.append(Drop(node, item, entries, at_ms))
+            else:
+                text = f"has dropped the write {entries[0].decode()} of {item}, and no file keeps it"
+                self._breach(Promise.NO_SILENT_LOSS, item.slot, node, text)
+
+    def why_not_converged(self) -> str:
+        return f"{self._drops[0].node} has not saved the writes that it has dropped" if self._drops else ""
+
+    # -- 4. Recovery ------------------------------------------------------------------------------------
+
+    def poll(self) -> None:
+        self._check_drops()
+        self.check_recovery()
+
+    def check_recovery(self) -> None:
+        """Note the outages that must end by themselves, and fail if one has lasted for the stated time."""
+        world, health = self.world, self.world.checker.health
+        before, self.outages = self.outages, {}
+        for slot, copies in health.recoverable_slots().items():
+            since_ms = before.get(slot, world.now_ms)
+            if (copy := self._first_unwaived(slot, copies)) is not None:
+                self.outages[slot] = since_ms
+                has_restart = any(node.started_ms >= health.served_ms.get(slot, 0) for node in world.shard_of(copy))
+                limit_ms = RECOVERY_MS + RECOVERY_TIMEOUTS * health.timeout_ms + RESTART_MS * has_restart
+                if world.now_ms - max(since_ms, health.changed_ms) > limit_ms:
+                    text = f"and a majority are healthy, but nobody has served slot {slot} for {limit_ms} ms"
+                    self._breach(Promise.RECOVERY, slot, copy, text)
+
+    def _first_unwaived(self, slot: int, copies: list[Node]) -> Node | None:
+        return next((copy for copy in copies if not self._waiver_of(Promise.RECOVERY, slot, copy, copy)), None)
+
+
+def _held(entries: Iterable[bytes], value: Value) -> list[bytes]:
+    return [entry for entry in entries if type(value) is bytes and entry in value]
+
+
+def _lacking(entries: Iterable[bytes], value: Value) -> list[bytes]:
+    return [entry for entry in entries if type(value) is not bytes or entry not in value]

@@ -1,0 +1,180 @@
+"""The checker finds a breach of each of the four promises, and waives only what the manual says."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from cluster.simulation import checkers
+from cluster.simulation.checkers.promises import WAIVERS
+from cluster.simulation.script import Script, perform, run, steps_in
+from cluster.simulation.world import World
+
+pytestmark = pytest.mark.ci
+
+MONITORED = "servers 2; watch 1; wait 1100"
+"""A Sentinel connects to a server only once a second."""
+GUARD = "cluster.node.data_set.safety.guard.EraseGuard"
+OLD_SNAPSHOT = "clients log; wait 100; send node0 SAVE; burst 300 20; wait 300; writes off; wait 20"
+
+
+def lost(steps: str) -> set[str]:
+    """Run a script without append-only files, and return the windows in which it has lost writes."""
+    return set(run(Script(1, steps_in(f"set appendonly no; {steps}"))).lost)
+
+
+def waived(steps: str) -> set[str]:
+    """Run a script without append-only files, and return the waivers that it has needed."""
+    worlds = []
+    run(Script(1, steps_in(f"set appendonly no; {steps}")), on_world=worlds.append)
+    return set(worlds[0].checker.promises.waived)
+
+
+def test_the_manual_has_the_sentence_of_each_waiver_and_no_other_exception() -> None:
+    page = (Path(__file__).parents[2] / "docs/how-it-works/consistency.md").read_text()
+    rows = re.findall(r"^\| (.*) \| (.*) \|$", page.split("| promise | exception |")[1].split("\n\n")[0], re.MULTILINE)
+
+    assert len(WAIVERS) <= 12
+    assert rows == [
+        (", ".join(promise.name.lower().replace("_", " ") for promise in row.promises), row.quote)
+        for row in WAIVERS.values()
+    ]
+
+
+@pytest.mark.parametrize("name", ["promises", "operator_acts", "health", "kept_files", "owners", "replies"])
+def test_the_judges_of_losses_read_no_log(name: str) -> None:
+    assert not re.findall(r"on_log|\.log\b|has_logged", (Path(checkers.__file__).parent / f"{name}.py").read_text())
+
+
+def test_no_rule_reaches_the_servers_comparison_through_an_attribute() -> None:
+    """The contract in .importlinter covers only imports."""
+    for path in Path(checkers.__file__).parent.glob("*.py"):
+        assert not re.findall(r"\.(?:history_tracker|guard|own_files|refill)\b", path.read_text()), path.name
+
+
+@pytest.mark.parametrize("topology", ["cluster 2", MONITORED, "servers 2"])
+def test_a_master_with_older_keys_must_refill(topology: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = f"{topology}; {OLD_SNAPSHOT}; kill node0; start node0; wait 1500"
+    assert lost(steps) == set()
+    monkeypatch.setattr("cluster.store.replication.refill.Search._is_ahead", lambda *_: False)
+
+    with pytest.raises(AssertionError, match=r"Best copy: node0 serves without the write .* which node1 holds"):
+        lost(steps)
+
+
+@pytest.mark.parametrize(
+    ("topology", "restart", "waivers"),
+    [
+        ("set failover-behavior redis; cluster 2", "kill node0; start node0", {"like Redis"}),
+        ("cluster 2", "stop node0 NOSAVE; start node0", {"restore"}),
+        ("cluster 2", "kill node0; partition node1; start node0; wait 5200; writes on; burst 200; wait 200", set()),
+    ],
+    ids=["like-redis", "nosave", "partitioned-replica"],
+)
+def test_a_master_may_keep_its_older_keys_where_the_manual_says(topology: str, restart: str, waivers: set[str]) -> None:
+    assert waived(f"{topology}; {OLD_SNAPSHOT}; {restart}; wait 100") == waivers
+
+
+def test_a_replica_that_drops_the_last_copy_without_a_file_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = f"servers 2; {OLD_SNAPSHOT}; stop node0 NOSAVE; start node0; wait 1500"
+    assert waived(steps) == {"restore"}
+    assert waived(f"set save-lost-writes no; {steps}") == {"restore", "no files"}
+    monkeypatch.setattr(f"{GUARD}.begin_safety_snapshot", lambda *_: None)
+
+    with pytest.raises(AssertionError, match="No silent loss: node1 has dropped the write"):
+        waived(steps)
+
+
+def test_a_safety_snapshot_without_the_dropped_write_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.node.data_set.safety.writing.write_snapshot", lambda *_: None)
+
+    with pytest.raises(AssertionError, match="No silent loss: node1 has dropped the write"):
+        waived(f"servers 2; {OLD_SNAPSHOT}; stop node0 NOSAVE; start node0; wait 1500")
+
+
+@pytest.mark.parametrize(("workload", "text"), [("log", "Best copy: node3 serves"), ("queue", "but it must be in")])
+def test_a_failover_from_a_healthy_master_may_lose_writes_only_if_it_is_forced(
+    workload: str, text: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    steps = f"cluster 2 1 1; clients {workload}; wait 1100; slow-down 60; burst 500 3; wait 200; {READ_AFTER_TAKEOVER}"
+    assert "failover" in lost(steps)
+    monkeypatch.delitem(WAIVERS, "forced promotion")
+
+    with pytest.raises(AssertionError, match=text):
+        lost(steps)
+
+
+def test_a_durable_shard_may_lose_committed_writes_only_by_its_waivers(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = """
+        set appendonly yes; cluster 3:yes; clients log; wait 100; partition node1; burst 200 20; wait 200
+        kill node0 node2; erase node0 node2 data; take-advice
+    """
+    perform(World(1), steps)
+    monkeypatch.delitem(WAIVERS, "guarantee given up")
+    monkeypatch.delitem(WAIVERS, "lost majority")
+
+    with pytest.raises(AssertionError, match="Durable: node1 serves without a committed write"):
+        perform(World(1), steps)
+
+
+@pytest.mark.parametrize("topology", ["cluster 2 1 1", "cluster 3:yes", MONITORED])
+@pytest.mark.parametrize("fault", ["kill", "partition"])
+def test_await_recovery_ends_when_another_node_serves(topology: str, fault: str) -> None:
+    world = World(1)
+
+    perform(world, f"{topology}; wait 100; {fault} node0; await-recovery")
+
+    assert any(node.accepts(0) for node in world.nodes[1:])
+
+
+@pytest.mark.parametrize(
+    "steps", ["cluster 2 1 1; kill node0 node1", "cluster 2 1 1; kill shard0", "servers 2; kill node0"]
+)
+def test_await_recovery_does_not_wait_without_a_majority_or_a_copy(steps: str) -> None:
+    world = World(1)
+    perform(world, steps)
+    begin_ms = world.now_ms
+
+    perform(world, "await-recovery")
+
+    assert world.now_ms == begin_ms
+
+
+def test_a_replica_that_never_stands_for_election_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.failover.election._has_reason", lambda *_: False)
+
+    with pytest.raises(AssertionError, match="Recovery: node3 and a majority are healthy, but nobody has served"):
+        perform(World(1), "cluster 2 1 1; wait 100; kill node0; await-recovery")
+
+
+def test_a_master_refills_after_a_power_cut_that_follows_its_first_snapshot() -> None:
+    assert lost(f"{MONITORED}; {OLD_SNAPSHOT}; lose-unsynced node0; start node0; wait 1500") == set()
+
+
+def test_a_master_refills_after_a_failed_write_of_its_file_record() -> None:
+    failure = "fail-call node0 write error 1; send node0 SAVE; burst 300 20; wait 300; writes off; wait 20"
+    assert lost(f"cluster 2; clients log; wait 100; {failure}; kill node0; start node0; wait 1500") == set()
+
+
+def test_a_write_may_wait_only_for_the_periodic_fsync(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = "set appendonly yes; servers 1; clients waitaof log; slow-disk node0 30; burst 1200 20; wait 1200"
+    assert lost(steps) == set()
+    any_fsync = property(lambda aof: aof.sync_in_progress, lambda *_: None)
+    monkeypatch.setattr("cluster.store.persistence.aof.AppendOnlyFile._is_sync_periodic", any_fsync, raising=False)
+
+    with pytest.raises(AssertionError, match="before it has written its append-only file"):
+        lost(steps)
+
+
+READ_AFTER_TAKEOVER = "send node3 CLUSTER FAILOVER TAKEOVER; wait 20; heal"
+
+
+def test_a_replica_need_not_have_the_keys_that_its_former_shard_has_migrated() -> None:
+    world = World(1)
+    perform(world, "cluster 2 2; clients log; burst 100; wait 100; migrate node0; expect-moved; child-time 200")
+    world.nodes[3].command("CLUSTER", "REPLICATE", world.nodes[0].node_id)
+    perform(world, f"wait 50; {READ_AFTER_TAKEOVER}")
+
+    assert world.checker.replies.lost["failover"]
