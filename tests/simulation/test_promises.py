@@ -109,7 +109,7 @@ def test_a_failover_from_a_healthy_master_may_lose_writes_only_if_it_is_forced(
 def test_a_durable_shard_may_lose_committed_writes_only_by_its_waivers(monkeypatch: pytest.MonkeyPatch) -> None:
     steps = """
         set appendonly yes; cluster 3:yes; clients log; wait 100; partition node1; burst 200 20; wait 200
-        kill node0 node2; erase node0 node2 data; take-advice
+        cut-power node0 node2; erase node0 node2 data; take-advice
     """
     perform(World(1), steps)
     monkeypatch.delitem(WAIVERS, "guarantee given up")
