@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.simulation.checkers.roles import RESTORE
+from cluster.simulation.checkers.operator_acts import RESTORE
 from cluster.simulation.machines.node import DIR, PORT, Configuration, Node
 from cluster.simulation.script import perform
 from cluster.simulation.world import World

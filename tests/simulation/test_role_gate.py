@@ -6,7 +6,7 @@ import pytest
 
 from checks.fault_matrix.world import BareWorld
 from cluster.simulation import convergence
-from cluster.simulation.checkers.roles import RESTORE
+from cluster.simulation.checkers.operator_acts import RESTORE
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import DIR
