@@ -82,6 +82,10 @@ class Request:
         self._may_count = client.may_use_redis_8_8()
         self.counts = False
         """True for AGGREGATE COUNT of Redis 8.8: a sum in which all scores are 1."""
+        self.differs_in_redis = False
+        """True if inf times 0 has counted as 0 in an intersection, as in Valkey 9.2. In Redis it resets the sum."""
+        self._is_replicated = client.is_master_link
+        """True for a command of a master or an AOF, which must give the result that it had in Redis or Hashslot 0.9."""
         self._limit = 0
         self.with_scores = False
         index = count + 1
@@ -135,7 +139,10 @@ class Request:
                 found = other.score(member)
                 if found is None:
                     break
-                total = self._combined(total, other.weight if self.counts else found * other.weight)
+                weighted = other.weight if self.counts else found * other.weight
+                if math.isnan(weighted) and not self._is_replicated:
+                    weighted, self.differs_in_redis = 0.0, True
+                total = self._combined(total, weighted)
             else:
                 put_score(result, member, total)
                 if len(result) == self._limit:
@@ -172,8 +179,8 @@ def _reply(client: Session, request: Request, result: Scores) -> bytes:
 
 
 def _store(client: Session, key: bytes, request: Request, result: Scores, event: bytes) -> bytes:
-    """Store a union or an intersection. Replicas get the result of AGGREGATE COUNT, which older servers lack."""
-    if request.counts:
+    """Store a union or an intersection. Replicas get the result if older servers would not compute it."""
+    if request.counts or request.differs_in_redis:
         client.server.replication.note_command_of_redis_8_8(client)
         if client.db.keyspace.collects_effects:
             words = [word for member, score in result.items() for word in (repr(score).encode(), member)]

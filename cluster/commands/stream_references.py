@@ -137,7 +137,7 @@ def xdelex(client: Session, argv: list[bytes]) -> bytes:
         if deletion.frees(entry_id):
             replies.append(_DELETED if deletion.delete(entry_id) else _MISSING)
         else:
-            replies.append(_STILL_NEEDED)
+            replies.append(_MISSING if stream.find(entry_id) is None else _STILL_NEEDED)
     return _finish(client, argv[1], deletion, replies)
 
 

@@ -160,3 +160,9 @@ def test_a_clients_consumer_with_the_name_for_released_entries_keeps_its_own(cli
 def test_long_names_of_producers_stay_distinct(client: HarnessClient) -> None:
     first, other, again = (ask(client, f"XADD s IDMP {'p' * 100}{end} m * f v") for end in "aba")
     assert first == again != other
+
+
+def test_xdelex_acked_tells_a_missing_entry_from_an_unread_one(client) -> None:
+    ask(client, "XADD jobs 1 a b")
+    ask(client, "XGROUP CREATE jobs workers 0")
+    assert ask(client, "XDELEX jobs ACKED IDS 2 1 5") == b"*2\r\n:2\r\n:-1\r\n"

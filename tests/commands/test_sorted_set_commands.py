@@ -301,3 +301,12 @@ def test_random_members_are_distinct_and_have_their_scores(bench: ServerHarness,
         assert words[::2] == [score + suffix.encode() for score in words[1::2]] and len(set(words[::2])) == 4
         seen.update(words[::2])
     assert len(seen) == 6
+
+
+@pytest.mark.parametrize(("aggregate", "expected"), [("SUM", b"5"), ("MIN", b"0"), ("MAX", b"5")])
+@pytest.mark.parametrize(("score", "weight"), [("inf", 0), (0, "-inf")])
+def test_zinterstore_counts_inf_times_zero_as_zero_also_on_replicas(client, score, weight, aggregate, expected) -> None:
+    client.ask("ZADD", "votes", 5, "item")
+    client.ask("ZADD", "allowed", score, "item", 1, "other")
+    client.ask("ZINTERSTORE", "both", 2, "votes", "allowed", "WEIGHTS", 1, weight, "AGGREGATE", aggregate)
+    assert client.ask("ZSCORE", "both", "item") == b"$1\r\n%b\r\n" % expected

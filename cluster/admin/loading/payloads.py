@@ -38,6 +38,7 @@ from cluster.store.persistence.rdb_entries import SKIPPED_TYPES, Entry, EntryPar
 from cluster.store.persistence.rdb_format import (
     RDB_VERSION,
     REDIS_8_VERSION,
+    VALKEY_9_2_VERSION,
     VALKEY_9_VERSION,
     RdbType,
     is_newer,
@@ -62,8 +63,9 @@ _PLAIN_TYPES: Final = _USUAL_TYPES - {RdbType.SET_LISTPACK, RdbType.STREAM_LISTP
 _EXPIRING_HASH_TYPES: Final = frozenset((RdbType.VALKEY_HASH_2, RdbType.HASH_METADATA, RdbType.HASH_LISTPACK_EX))
 _SMALL_BYTES: Final = 1 << 18
 """A size that fits the lowest limits of requests, also after a conversion."""
-_REDIS_VERSIONS: Final = {(7, 0): 10, (7, 2): 11, (7, 4): 12, (8, 6): 13, (8, 8): 14, (8, 10): 15}
+_REDIS_VERSIONS: Final = {(7, 0): 10, (7, 2): 11, (7, 4): 12, (8, 6): 13, (8, 8): 14, (8, 10): 15, (8, 12): 17}
 """The releases of Redis with a new version of the format."""
+_VALKEY_VERSIONS: Final = {(9, 0): VALKEY_9_VERSION, (9, 2): VALKEY_9_2_VERSION}
 _REQUEST_ROOM: Final = 1 << 16
 """The part of the query buffer that is left for the other words of a request, and for the next request."""
 _STRING_CHUNK_BYTES: Final = 1 << 19
@@ -199,7 +201,8 @@ def _versions_read_by(info: Mapping[str, str]) -> frozenset[int]:
     if is_hashslot(info):
         return frozenset({*_REDIS_VERSIONS.values(), VALKEY_9_VERSION}) - {_REDIS_7_2_VERSION}
     if is_valkey(info):
-        return frozenset({RDB_VERSION, _REDIS_7_2_VERSION, *([VALKEY_9_VERSION] if release(info) >= (9,) else [])})
+        later = [version for first, version in _VALKEY_VERSIONS.items() if release(info) >= first]
+        return frozenset({RDB_VERSION, _REDIS_7_2_VERSION, *later})
     return frozenset(version for first, version in _REDIS_VERSIONS.items() if release(info) >= first)
 
 

@@ -11,6 +11,8 @@ import struct
 from collections.abc import Iterator
 from typing import Final
 
+from cluster.extensions.documents.numbers import shortest
+
 _UNSIGNED, _NEGATIVE, _BYTES, _TEXT, _ARRAY, _MAP, _TAG, _SIMPLE = range(8)
 """The major types, in the upper three bits of an item's first byte. The lower five are its additional information."""
 _INDEFINITE: Final = 31
@@ -47,6 +49,8 @@ _PACKED_ARRAYS: Final = {
     _BFLOAT16: "<f",
 }
 """The format of the elements, by the tag."""
+_NARROW_FLOATS: Final = {80: b"FP16", 84: b"FP16", 81: b"FP32", 85: b"FP32", _BFLOAT16: b"BF16"}
+"""Widened to a double, the FP32 of 0.1 would be shown as 0.10000000149011612."""
 _DEPTH_MAX: Final = 200
 
 
@@ -99,7 +103,10 @@ class _Reader:
             return -1 - int.from_bytes(data)
         if tag == _BFLOAT16:  # The upper half of a 32-bit float.
             data = b"".join(b"\0\0" + half for (half,) in struct.iter_unpack("2s", data))
-        return _numbers(_PACKED_ARRAYS[tag], data)
+        numbers = _numbers(_PACKED_ARRAYS[tag], data)
+        if float_type := _NARROW_FLOATS.get(tag):
+            return [shortest(number, float_type) for number in numbers]
+        return numbers
 
     def _string(self, major: int, info: int) -> bytes:
         if info != _INDEFINITE:

@@ -49,7 +49,7 @@ def narrow_arrays(tree: Any, float_type: bytes, work: Work) -> None:
     if type(tree) is list and all(type(element) in (int, float) for element in tree):
         work.spend(_STEPS_TO_NARROW * len(tree))
         try:
-            tree[:] = [_shortest(float(element), float_type) for element in tree]
+            tree[:] = [shortest(float(element), float_type) for element in tree]
         except OverflowError:
             raise CommandError(b"value out of range for " + FLOAT_TYPES[float_type]) from None
     elif type(tree) in (dict, list):
@@ -57,11 +57,13 @@ def narrow_arrays(tree: Any, float_type: bytes, work: Work) -> None:
             narrow_arrays(child, float_type, work)
 
 
-def _shortest(number: float, float_type: bytes) -> float:
+def shortest(number: float, float_type: bytes) -> float:
     """Return the number with the fewest digits that has the same value in the narrow type."""
     if math.isinf(narrow := _rounded(number, float_type)):
         raise OverflowError
-    shorter = (float(f"{narrow:.{digits}e}") for digits in range(9))
+    # Any six digits survive the rounding to a normal FP32, so fewer need no try. Snapshots can have millions.
+    first = 5 if float_type == b"FP32" and abs(narrow) > 1e-37 else 0
+    shorter = (float(f"{narrow:.{digits}e}") for digits in range(first, 9))
     return next((candidate for candidate in shorter if _rounded(candidate, float_type) == narrow), narrow)
 
 

@@ -46,6 +46,10 @@ def _word(text: str) -> bytes:
     return word if word and split_inline(word) == [word] else quote(word)
 
 
+_CHANGES_MAX = 2**31 - 1
+"""In Redis a greater number overflows, and the server then saves after every change."""
+
+
 class SavePoints(ValueType):
     """``save <seconds> <changes> ...``, or ``save ""`` for none. The loader adds up repeated lines."""
 
@@ -60,7 +64,7 @@ class SavePoints(ValueType):
         for seconds, changes in zip(numbers[::2], numbers[1::2], strict=False):
             if seconds is None or seconds < 1 or changes is None or changes < 0:
                 raise ConfigError("Invalid save parameters")
-            points.append(SavePoint(seconds, signed(changes, 32)))
+            points.append(SavePoint(seconds, min(changes, _CHANGES_MAX)))
         if len(numbers) % 2:
             raise ConfigError("Invalid save parameters")
         return points
@@ -72,9 +76,7 @@ class SavePoints(ValueType):
         # Always written: without a line, the next start would use the default of its version.
         if not value:
             return [(name + b' ""', True)]
-        # A number that does not fit into 32 bits has become negative, as in Redis. That means the same as 0, but at the
-        # next start the server would refuse it.
-        return [(b"%b %d %d" % (name, point.seconds, max(point.changes, 0)), True) for point in value]
+        return [(b"%b %d %d" % (name, point.seconds, point.changes), True) for point in value]
 
     def explicit_lines(self, name: bytes, value: list[SavePoint]) -> list[bytes]:
         """Return a single line, because ``save`` lines after an ``include`` replace one another."""
@@ -167,19 +169,13 @@ class EventClasses(ValueType):
 
     def show(self, value: int) -> bytes:
         has_all = value & NOTIFY_ALL == NOTIFY_ALL
-        letters = (
-            "A"
-            if has_all
-            else "".join(letter for letter, bit in EVENT_CLASSES.items() if value & bit and bit != NOTIFY_KEY_MISS)
-        )  # Redis 7.0 leaves out `n` beside `A`, though `A` does not include it.
+        listed = value & ~NOTIFY_KEY_MISS & ~(NOTIFY_ALL if has_all else 0)
+        letters = "A" * has_all + "".join(letter for letter, bit in EVENT_CLASSES.items() if listed & bit)
         letters += "".join(letter for letter, bit in _EVENT_TARGETS.items() if value & bit)
         return (letters + ("m" if value & NOTIFY_KEY_MISS else "")).encode()
 
     def rewrite(self, name: bytes, value: int, default: int) -> list[RewriteLine]:
-        letters = self.show(value)
-        if value & EVENT_CLASSES["n"] and b"n" not in letters:
-            letters += b"n"
-        return [(b"%b %b" % (name, quote(letters)), value != default)]
+        return [(b"%b %b" % (name, quote(self.show(value))), value != default)]
 
 
 class Addresses(ValueType):

@@ -23,22 +23,24 @@ from cluster.store.sessions.registry import read_records
 
 _OF_REDIS_8: Final = b"""
     aof-load-corrupt-tail-max-size array-slice-size array-sparse-kmax array-sparse-kmin backup-sealed-ttl backupdirname
-    cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-max-archived-tasks
+    bitmap-default-roaring cluster-slot-migration-handoff-max-lag-bytes cluster-slot-migration-max-archived-tasks
     cluster-slot-migration-sync-buffer-drain-timeout cluster-slot-migration-write-pause-timeout
     hash-max-template-entries hash-min-template-entries hash-rdb-load-max-template-entries
-    hash-rdb-load-min-template-entries hash-rdb-load-template-disassembly-threshold key-memory-histograms
-    lazyexpire-nested-arbitrary-keys lookahead lua-enable-deprecated-api repl-compression repl-compression-max-latency
-    slowlog-entry-max-argc slowlog-entry-max-string-len vset-force-single-threaded-execution
+    hash-rdb-load-min-template-entries hash-rdb-load-template-disassembly-threshold io-threads-client-types
+    key-memory-histograms lazyexpire-nested-arbitrary-keys lookahead lua-enable-deprecated-api off-cpu-tracking
+    repl-compression repl-compression-max-latency slowlog-entry-max-argc slowlog-entry-max-string-len stream-stats
+    vset-force-single-threaded-execution
 """
 _OF_VALKEY: Final = b"""
     bgsave-default-method cluster-message-gossip-perc debug-context events-per-io-thread forkless-infrastructure-enabled
     forkless-policy hotkeys-sampling-percentage hotkeys-top-k hotkeys-window-seconds io-threads-always-active
-    lua-enable-insecure-api maxclients-reserved min-io-threads-avoid-copy-reply min-string-size-avoid-copy-reply
-    min-string-size-avoid-copy-reply-threaded priority-preemptive-poll-interval-us priority-subnets
-    repl-throttling-enabled tls-alt-cert-file tls-alt-key-file tls-alt-key-file-pass
+    lua-enable-insecure-api maxclients-reserved maxmemory-scripts min-io-threads-avoid-copy-reply
+    min-string-size-avoid-copy-reply min-string-size-avoid-copy-reply-threaded priority-preemptive-poll-interval-us
+    priority-subnets repl-throttling-enabled tls-alt-cert-file tls-alt-key-file tls-alt-key-file-pass
 """
 _IGNORED: Final = frozenset((_OF_REDIS_8 + _OF_VALKEY).split())
 """Directives without a row in the table. A file may contain them, but CONFIG does not know them."""
+_TAKE_LISTS: Final = (b"io-threads-client-types", b"priority-subnets")
 
 _NO_LUA_API: Final = "Scripts cannot use getfenv, setfenv and newproxy."
 _INSTEAD: Final = {
@@ -75,7 +77,7 @@ _SUBSTITUTES: Final = {
 
 def is_foreign(name: bytes, argument_count: int) -> bool:
     """Return whether a line without a row in the table is a directive of Redis or Valkey."""
-    return name in _REFUSED or (name in _IGNORED and (argument_count == 1 or name == b"priority-subnets"))
+    return name in _REFUSED or (name in _IGNORED and (argument_count == 1 or name in _TAKE_LISTS))
 
 
 class IgnoredSettings:

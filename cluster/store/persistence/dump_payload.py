@@ -26,6 +26,7 @@ from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.store.persistence.rdb_format import (
     RDB_VERSION,
     REDIS_8_VERSIONS,
+    TEMPLATE_VERSIONS,
     VALKEY_VERSIONS,
     VERSION_WITH_EXPIRING_FIELDS,
     lacking_feature,
@@ -39,6 +40,7 @@ BAD_DATA_FORMAT: Final = "Bad data format"
 FOOTER_BYTES: Final = 10
 COMPRESS_MAX_BYTES: Final = 4096
 """Longer strings are not compressed, because that would block other clients. Any Redis reads both forms."""
+_NO_CHECKSUM: Final = bytes(8)
 _VERSION: Final = RDB_VERSION.to_bytes(2, "little")
 
 
@@ -86,7 +88,9 @@ def verify(payload: bytes, *, check_crc: bool = True) -> None:
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
     if version_of(payload) >= VALKEY_VERSIONS.stop:
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
-    if check_crc and checksum(payload):  # Bytes that end with their checksum have the checksum 0.
+    # Redis 8.10 replicates HIMPORT as RESTORE with a checksum of zero, which from then on means "none".
+    has_crc = version_of(payload) not in TEMPLATE_VERSIONS or not payload.endswith(_NO_CHECKSUM)
+    if check_crc and has_crc and checksum(payload):  # Bytes that end with their checksum have the checksum 0.
         raise RdbError(WRONG_VERSION_OR_CHECKSUM)
 
 

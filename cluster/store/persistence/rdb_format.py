@@ -21,18 +21,23 @@ REDIS_8_VERSION: Final = 12
 VALKEY_9_VERSION: Final = 80
 """The two successors of version 11. Neither server reads that of the other."""
 REDIS_8_10_VERSION: Final = 15
+REDIS_8_12_VERSION: Final = 17
+VALKEY_9_2_VERSION: Final = 81
 REDIS_8_VERSIONS: Final = range(REDIS_8_VERSION, VALKEY_9_VERSION)
 """The versions that only Redis writes. Those after 12 add layouts, arrays, and data about keys."""
 VALKEY_VERSIONS: Final = range(VALKEY_9_VERSION, 1000)
 """Both ranges include future versions, because a server adds type codes and does not redefine its existing ones."""
 TEMPLATE_VERSIONS: Final = range(REDIS_8_10_VERSION, VALKEY_9_VERSION)
+AFTER_REDIS_8_10: Final = range(REDIS_8_10_VERSION + 1, VALKEY_9_VERSION)
 VERSION_WITH_EXPIRING_FIELDS: Final = {Family.REDIS: REDIS_8_VERSION, Family.VALKEY: VALKEY_9_VERSION}
 FIRST_VERSION_WITH_CHECKSUM: Final = 5
+BLESS_IS_IGNORED: Final = "Hashslot has no BLESS, so maxmemory-policy can evict the keys that it protects in Redis."
 
 
 class Opcode(enum.IntEnum):
     """The codes that may stand in place of a key's type byte."""
 
+    NO_EVICT = 241  # Redis 8.12: BLESS protects the next key from eviction. It has no content
     HASH_TEMPLATE = 242  # since version 15: the field names that several hashes share
     SLOT_IMPORT = 243  # Valkey: the name and the slot ranges of an atomic slot migration that is under way
     SLOT_INFO = 244  # a slot, and the numbers of its keys and expiries
@@ -106,7 +111,11 @@ _LACKING_OF_REDIS: Final = {
     33: "a rate limiter (GCRA) of Redis 8",
     Opcode.SLOT_IMPORT: "a module's data about a key of Redis 8",
 }
-_LACKING_OF_VALKEY: Final = {23: "a path hash of Valkey 9"}
+_LACKING_OF_REDIS_8_12: Final = _LACKING_OF_REDIS | {
+    33: "a compressed bitmap of Redis 8.12",
+    **dict.fromkeys((34, 35), "a set with expiring members of Redis 8.12"),
+}
+_LACKING_OF_VALKEY: Final = {23: "a path hash of Valkey 9", 242: "the commands of a forkless full sync of Valkey 9"}
 
 _MODULE_NAME_ALPHABET: Final = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 
@@ -131,7 +140,7 @@ def module_type_name(module_id: int) -> str:
 
 def is_newer(version: int) -> bool:
     """Return whether a version of the format is later than the last one that is known of its server."""
-    return version > REDIS_8_10_VERSION and version != VALKEY_9_VERSION
+    return version > (VALKEY_9_2_VERSION if version in VALKEY_VERSIONS else REDIS_8_12_VERSION)
 
 
 def describe_newer(version: int) -> str:
@@ -145,8 +154,9 @@ def lacking_feature(code: int, version: int) -> str:
     if version <= REDIS_8_VERSION or version == VALKEY_9_VERSION:
         return ""
     is_valkey = version in VALKEY_VERSIONS
-    if name := (_LACKING_OF_VALKEY if is_valkey else _LACKING_OF_REDIS).get(code):
+    of_redis = _LACKING_OF_REDIS_8_12 if version in AFTER_REDIS_8_10 else _LACKING_OF_REDIS
+    if name := (_LACKING_OF_VALKEY if is_valkey else of_redis).get(code):
         return name
-    if is_newer(version) and code not in (_VALKEY_CODES if is_valkey else _REDIS_CODES):
+    if version > REDIS_8_10_VERSION and code not in (_VALKEY_CODES if is_valkey else _REDIS_CODES):
         return f"the {'type' if code < FIRST_OPCODE else 'opcode'} {code} of RDB version {version}"
     return ""

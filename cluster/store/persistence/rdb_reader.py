@@ -37,6 +37,8 @@ from cluster.store.persistence.crc64 import crc64
 from cluster.store.persistence.hash_templates import read_template
 from cluster.store.persistence.rdb_cursor import UNREADABLE, Cursor, ShortRead
 from cluster.store.persistence.rdb_format import (
+    AFTER_REDIS_8_10,
+    BLESS_IS_IGNORED,
     FIRST_OPCODE,
     FIRST_VERSION_WITH_CHECKSUM,
     MAGIC,
@@ -176,6 +178,7 @@ class RdbParser:
         self._repairs: dict[str, list[bytes]] = {}
         """The keys whose values were repaired, for each kind of damage."""
         self._templates: dict[bytes, list[bytes]] = {}
+        self._has_blessed_keys = False
         self._pending: list[bytes] = []
         self._pending_bytes = 0
         self._wanted_bytes = HEADER_BYTES
@@ -444,6 +447,13 @@ class RdbParser:
         template_id, names = read_template(self._cursor, self._templates)
         self._templates[template_id] = names
 
+    def _on_no_evict(self) -> None:
+        if self.version not in AFTER_REDIS_8_10:
+            raise self._cursor.error(f"Unknown RDB encoding type {Opcode.NO_EVICT.value}")
+        if not self._has_blessed_keys:
+            self._has_blessed_keys = True
+            self.sink.log("warning", BLESS_IS_IGNORED)
+
     def _on_slot_info(self) -> None:
         for _ in range(3):
             self._cursor.length()
@@ -531,6 +541,7 @@ _OPCODES: Final[dict[int, Callable[[RdbParser], None]]] = {
     Opcode.SELECTDB: RdbParser._on_select,
     Opcode.RESIZEDB: RdbParser._on_resize,
     Opcode.HASH_TEMPLATE: RdbParser._on_hash_template,
+    Opcode.NO_EVICT: RdbParser._on_no_evict,
     Opcode.SLOT_INFO: RdbParser._on_slot_info,
     Opcode.SLOT_IMPORT: RdbParser._on_slot_import,
     Opcode.AUX: RdbParser._on_aux,

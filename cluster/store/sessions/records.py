@@ -72,8 +72,8 @@ STAND_INS_OF_MODULES: Final[dict[str, tuple[str, ...]]] = {
 
 RESTORE-ASKING and SORT_RO stand for @dangerous: they are in that category, and rules seldom name them.
 """
-ONLY_REPLICATED: Final = ("trimslots",)
-"""The commands of Redis 8.8 that only a master or an AOF may use."""
+ONLY_REPLICATED: Final = ("bless", "trimslots")
+"""The commands of Redis 8 that only a master or an AOF may use."""
 BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}
 """Commands that take more arguments than their record says, because they have an option of Redis 8.0."""
 

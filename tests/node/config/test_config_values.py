@@ -310,3 +310,12 @@ def test_every_default_is_what_a_fresh_server_shows() -> None:
     assert shown[b"bind"] == b"* -::*"
     assert shown[b"repl-backlog-size"] == b"1048576"
     assert shown[b"lua-time-limit"] == shown[b"busy-reply-threshold"] == b"5000"
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "shown"),
+    [("notify-keyspace-events", "KEAnm", b"AnKEm"), ("save", "3600 2147483648", b"3600 2147483647")],
+)
+def test_config_get_shows_what_redis_7_0_drops_or_overflows(client, name: str, value: str, shown: bytes) -> None:
+    client.ask("CONFIG", "SET", name, value)
+    assert client.ask("CONFIG", "GET", name).endswith(b"\r\n%b\r\n" % shown)

@@ -28,6 +28,12 @@ def test_settings_that_only_tune_are_listed_in_one_warning() -> None:
     assert [line.split(": ")[-1] for line in lines[1:]] == ["list-compress-depth"]
 
 
+def test_settings_of_redis_8_12_and_valkey_9_2_do_not_prevent_the_start() -> None:
+    text = "off-cpu-tracking yes\nstream-stats yes\nbitmap-default-roaring yes\nmaxmemory-scripts 1mb"
+    (warning,) = with_warnings(text + "\nio-threads-client-types normal replica")[1]
+    assert warning.endswith("maxmemory-scripts io-threads-client-types")
+
+
 def test_settings_that_ask_for_nothing_cause_no_warning() -> None:
     text = 'activedefrag yes\nactivedefrag no\nlua-enable-insecure-api no\ntls-expected-peer-name ""\npreload-file ""'
     assert with_warnings(text)[1] == []

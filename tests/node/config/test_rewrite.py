@@ -131,11 +131,11 @@ def test_a_save_point_that_does_not_fit_into_32_bits_is_read_back(in_directory: 
     """Redis writes a negative number then, and refuses its own file at the next start."""
     path = in_directory / "x.conf"
     config = configured(path, "save 60 10099999999999\n")
-    assert config.get([b"save"]) == [(b"save", b"60 -1763080193")]
+    assert config.get([b"save"]) == [(b"save", b"60 2147483647")]
 
     config.rewrite()
 
-    assert configured(path, path.read_text()).get([b"save"]) == [(b"save", b"60 0")]
+    assert configured(path, path.read_text()).get([b"save"]) == [(b"save", b"60 2147483647")]
 
 
 def test_the_file_is_found_although_dir_has_changed(in_directory: Path) -> None:

@@ -202,6 +202,23 @@ def test_a_database_that_the_server_lacks_ends_the_load(loader: ServerHarness, c
     assert load(loader, data, truncated=True) == (LoadResult.FAILED, data)
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("failing", [("RESTORE", "b", 0, "damaged"), ("LPUSH", "a", 1)])
+def test_a_write_that_fails_ends_the_load(loader: ServerHarness, failing: tuple, in_transaction: bool) -> None:
+    command = encode("MULTI") + encode(*failing) + encode("EXEC") if in_transaction else encode(*failing)
+    data = encode("SET", "a", 1) + command + encode("SET", "c", 1)
+    assert load(loader, data, truncated=True) == (LoadResult.FAILED, data)
+
+
+def test_bless_and_himport_of_redis_8_12_are_loaded(loader: ServerHarness) -> None:
+    payload = bytes.fromhex("1d000d0d0000000200816102816202ff0d0d0000000300000101010201ff1100") + bytes(8)
+    data = encode("RESTORE", "h", 0, payload, "REPLACE") + encode("BLESS", "SET", "h", "NO-EVICT")
+    assert load(loader, data, truncated=False) == (LoadResult.OK, data)
+    client = loader.connect()
+    assert client.ask("HGETALL", "h") == encode("a", 1, "b", 2)
+    assert client.ask("BLESS", "SET", "h", "NO-EVICT").startswith(b"-ERR unknown command")
+
+
 def test_disabled_commands_that_the_node_logs_itself_are_loaded(tmp_path: Path) -> None:
     """CLUSTER RESET logs FLUSHALL, and an expiry logs DEL."""
     (tmp_path / "appendonlydir").mkdir()

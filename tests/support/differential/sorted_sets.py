@@ -123,7 +123,9 @@ def _algebra(name: str, *first: st.SearchStrategy[bytes]) -> Requests:
 
     def complete(named: Request) -> Requests:
         is_weighted = _aggregates in good
-        weights = st.tuples(words("WEIGHTS"), *[_weights] * (len(named) - 1)) if is_weighted else st.just(())
+        # In an intersection, Redis has a wrong result for the product of 0 and inf.
+        weight = words("1 2 -1 0.5 1e300 x") if name.startswith("ZINTER") else _weights
+        weights = st.tuples(words("WEIGHTS"), *[weight] * (len(named) - 1)) if is_weighted else st.just(())
         return st.builds(
             lambda head, weighted, tail: (*head, *named, *weighted, *tail),
             request(name, *first),
