@@ -10,8 +10,8 @@ are ``restore_files.py``, ``payloads.py`` and ``equality.py`` in ``loading/``, w
 - Connections: ``address``, ``connection``, ``connection_state``, ``tls``, ``open_files``, and ``causes`` of failures.
 - Output: ``console``, ``cluster_table``, ``shared_lines``, ``printable``, ``amounts``.
 - Reading the cluster's state: ``nodes/``.
-- Commands by subject: ``membership/``, ``slots/``, ``backups/``, ``loading/``, ``comparing/``, ``recovery/``,
-  ``inspection/``, ``watch/``.
+- Commands by subject: ``membership/``, ``slots/``, ``backups/``, ``continuous/``, ``loading/``, ``comparing/``,
+  ``recovery/``, ``inspection/``, ``watch/``.
 
 Each CLI command that changes data needs a job in ``checks/tool_faults``, which runs it while a node has a fault.
 

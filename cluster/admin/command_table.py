@@ -15,6 +15,7 @@ from typing import Any, TypeAlias
 
 PROGRAM = "redis-cluster-cli"
 CERTIFICATE_DAYS = 14
+KEEP_DAYS = 7
 LOCAL_HOSTS = ("127.0.0.1", "localhost")
 _CONTACT = "<host:port> or <host> <port>"
 TLS_VALUES = {
@@ -229,6 +230,9 @@ def _doctor_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _backup_options(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--follow", action="store_true", help="keep running, and record all writes for restore --at")
+    text = f"with --follow: how far back a restore can go (default {KEEP_DAYS})"
+    parser.add_argument("--keep-days", type=float, metavar="DAYS", help=text)
     parser.add_argument("--keep", type=int, metavar="N", help="save into a new subdirectory of DIR and keep the last N")
     parser.add_argument("--allow-shrink", action="store_true", help="let --keep delete backups with far more keys")
     parser.add_argument("--pause", type=int, metavar="MS", help="maximum write pause (default 80)")
@@ -284,6 +288,10 @@ def _copy_config_options(parser: argparse.ArgumentParser) -> None:
 
 def _restore_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
+    add("--at", metavar="TIME", help="from backup --follow: a time such as 2027-01-31T14:04:59Z, or latest")
+    add("--list", action="store_true", help="with only DIR: show the periods that --at can restore")
+    text = "with --list: show the last point before each use of a command or key; repeatable"
+    add("--find", action="append", default=[], metavar="WORD", help=text)
     add("--slots", metavar="SLOTS", help="only the keys of slots such as 0-99,120")
     add("--match", action="append", default=[], metavar="PATTERN", help="only keys that match, as in SCAN; repeatable")
     mode = parser.add_mutually_exclusive_group()
@@ -498,7 +506,9 @@ COMMANDS: dict[str, Command] = {
         "backup 127.0.0.1:7000 backup-1",
         _backup_options,
         more="Atomically creates a directory with an RDB file for each shard, the functions, the users and a\n"
-        "manifest. Also works with a standalone server.",
+        "manifest. Also works with a standalone server.\n"
+        "With --follow, it records the writes of each shard from a replica until it is stopped, and a restore\n"
+        "point each second. That also works with the address of a Sentinel.",
     ),
     "history": Command(
         _CONTACT,

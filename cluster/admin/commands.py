@@ -226,15 +226,18 @@ def run_shrink(context: Context, arguments: argparse.Namespace) -> bool:
 
 @_runs("restore")
 def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.continuous.commands import restorable, run_list
     from cluster.admin.loading.restore import restore
     from cluster.admin.loading.restore_offline import restore_offline
     from cluster.admin.loading.restore_plan import RestoreOptions
     from cluster.admin.loading.selection import parse_slots
 
     first, *paths = arguments.words
+    if arguments.list or arguments.find:
+        return run_list(context, arguments)
     if arguments.offline or arguments.dbfilename:
         selections = arguments.slots, arguments.match, arguments.missing, arguments.overwrite, arguments.users
-        if not arguments.offline or len(paths) != 1 or any(selections) or arguments.skip_unreadable:
+        if not arguments.offline or len(paths) != 1 or any(selections) or arguments.skip_unreadable or arguments.at:
             usage = cli_command("restore", "--offline", Placeholder("directory of the node"), Placeholder("file"))
             raise UsageError(f"[ERR] --offline can only restore an entire file: {usage}")
         return restore_offline(context.console, first, paths[0], arguments.dbfilename, only_checks=arguments.check)
@@ -250,11 +253,14 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
         accept=getattr(arguments, "yes", False),
     )
     if arguments.check and (MACHINE.files.exists(first) or parse_address(first) is None):
-        return restore(context, None, arguments.words, options)
-    if not paths:
+        contact, paths = None, arguments.words
+    elif not paths:
         usage = cli_command("restore", Placeholder("host:port"), Placeholder("backup"))
         raise UsageError(f"[ERR] Give a node and a backup: {usage}")
-    return restore(context, _address(first), paths, options)
+    else:
+        contact = _address(first)
+    with restorable(context, contact, paths, arguments) as files:
+        return restore(context, contact, files, options)
 
 
 @_runs("import")
@@ -371,6 +377,10 @@ def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
 
 @_runs("backup")
 def run_backup(context: Context, arguments: argparse.Namespace) -> bool:
+    if arguments.follow or arguments.keep_days is not None:
+        from cluster.admin.continuous.commands import run_follow
+
+        return run_follow(context, _address(arguments.words[0]), arguments.words[1], arguments)
     from cluster.admin.backups.backup import back_up
 
     if arguments.pause is not None and not 10 <= arguments.pause <= 60_000:

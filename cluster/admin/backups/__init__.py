@@ -1,7 +1,7 @@
 """``backup``: a consistent point-in-time backup of all shards.
 
 - Taking it: ``backup`` is the command, ``point_in_time`` coordinates the write pause, ``sources`` gets the snapshot of
-  one master, and ``plan`` assigns slots to files.
+  one master, from Redis with ``sync_reader``, ``plan`` assigns slots to files, and ``users`` reads the users.
 - Storing it: ``directory``, ``manifest``.
 - Retention (``--keep``): ``series``, ``rotation``.
 """

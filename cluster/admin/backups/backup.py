@@ -27,15 +27,14 @@ from cluster.admin.backups.manifest import (
 from cluster.admin.backups.plan import ShardPlan
 from cluster.admin.backups.point_in_time import PointInTime, capture_point_in_time, cause_of
 from cluster.admin.backups.series import Series
+from cluster.admin.backups.users import read_users_of, user_lines
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call, call_optional, call_text, info_field
 from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
 from cluster.admin.interrupt import interrupted_by_signals
-from cluster.admin.nodes.node_config import followers, read_libraries, read_users
+from cluster.admin.nodes.node_config import followers, read_libraries
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.published_ports import may_be_published
-from cluster.admin.nodes.user_differences import differing_users
-from cluster.admin.nodes.user_export import why_inexact
 from cluster.admin.nodes.versions import version_text
 from cluster.admin.nodes.view import read_nodes
 from cluster.admin.printable import printable_name
@@ -92,10 +91,7 @@ def _save(
             saved_users = _users_of_masters(context, links) if with_users else {}
         except NodeError as failure:
             raise Refused(f"[ERR] No backup: {cause_of(failure)}.") from None
-        lines = [
-            f"user {name} {saved_users[name]}\n".encode("utf-8", "surrogateescape") for name in sorted(saved_users)
-        ]
-        users = directory.write(USERS_NAME, lines) if lines else None
+        users = directory.write(USERS_NAME, user_lines(saved_users)) if saved_users else None
         files = _transfer(context, moment, directory)
         shards = tuple(_describe(plan, file) for (plan, _), file in zip(moment.shards, files, strict=True))
         node_ids = tuple(sorted({row.node_id for plan, _ in moment.shards for row in plan.state.rows}))
@@ -197,33 +193,12 @@ def _save_functions(context: Context, links: Sequence[Link], directory: NewDirec
 
 
 def _users_of_masters(context: Context, links: Sequence[Link]) -> dict[str, str]:
-    """Return the rules of each user. If masters differ about a user, the first one that knows it counts."""
-    try:
-        tables = [read_users(link) for link in links]
-    except ReplyError as error:
-        if not error.text.startswith(("NOPERM", "ERR unknown")):
-            raise
-        if error.text.startswith("NOPERM"):
-            context.console.left_out("user", "*", cause_of(error))
-        else:  # Redis 5 has no users.
-            _warn(context, f"The backup has no users, because {cause_of(error)}")
-        return {}
-    users: dict[str, str] = {}
-    inexact: dict[str, str] = {}
-    for link, table in zip(links, tables, strict=True):
-        inexact |= {name: reason for name, rules in table.items() if (reason := why_inexact(name, rules, link))}
-        users = table | users
-    for link, table in zip(links, tables, strict=True):
-        if names := sorted(users.keys() - table.keys()):
-            _warn(context, f"{link.address} lacks users of {USERS_NAME}: {', '.join(map(printable_name, names))}")
-        for name in differing_users(link, table, links[0], users):
-            context.console.left_out(
-                "user", printable_name(name), f"{link.address} has different rules for it than {USERS_NAME}"
-            )
-    for name, reason in inexact.items():
+    users = read_users_of(links)
+    for text in users.warnings:
+        _warn(context, text)
+    for name, reason in users.left_out:
         context.console.left_out("user", printable_name(name), reason)
-        del users[name]
-    return users
+    return users.rules
 
 
 def _name_users_of_other_nodes(context: Context, moment: PointInTime, saved: Mapping[str, str]) -> None:

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.admin.backups.plan import InconsistentState, MasterState
+from cluster.admin.backups.sync_reader import IDLE_TIMEOUT_S, SyncReader
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import (
     Argument,
@@ -36,12 +37,8 @@ from cluster.admin.nodes.view import read_myself
 PAUSE_MS: Final = 80
 """The time in which all masters must confirm their pause. The rest of 100 ms is for a late timer."""
 ANSWER_TIMEOUT_S: Final = 5.0
-IDLE_TIMEOUT_S: Final = 60.0
-"""The longest silence during a transfer; the default of repl-timeout."""
 CHILD_TIMEOUT_MS: Final = 600_000
 _READS_UNDER_WAY: Final = 4
-_MARK_BYTES: Final = 40
-_LINE_BYTES_MAX: Final = 4096
 
 
 class Source:
@@ -118,7 +115,7 @@ class SyncSource(Source):
     def __init__(self, link: Connection, info: dict[str, str], replica_link: Connection) -> None:
         super().__init__(link, info)
         self._replica_link = replica_link
-        self._received = b""
+        self._reader = SyncReader(replica_link)
         self._resync = ""
 
     def prepare(self, context: Context) -> None:
@@ -153,7 +150,7 @@ class SyncSource(Source):
         self._replica_link.send("PSYNC", "?", -1)
 
     def confirm_start(self) -> None:
-        self._resync = self._line(ANSWER_TIMEOUT_S)
+        self._resync = self._reader.line(ANSWER_TIMEOUT_S)
 
     def resume(self) -> None:
         """Leave the pause to end by itself."""
@@ -170,37 +167,7 @@ class SyncSource(Source):
                 raise InconsistentState(f"{self.address} lost slots during the pause")
 
     def chunks(self) -> Iterator[bytes]:
-        header = self._line(IDLE_TIMEOUT_S)
-        if header.startswith("$EOF:") and len(header) == len("$EOF:") + _MARK_BYTES:
-            mark = header[-_MARK_BYTES:].encode()
-            data = self._received
-            while not data.endswith(mark):
-                yield data[:-_MARK_BYTES]
-                data = data[-_MARK_BYTES:] + self._replica_link.receive_bytes(IDLE_TIMEOUT_S)
-            yield data[:-_MARK_BYTES]
-        elif header.startswith("$") and header[1:].isdecimal():
-            left, data = int(header[1:]), self._received
-            while len(data) < left:
-                yield data
-                left, data = left - len(data), self._replica_link.receive_bytes(IDLE_TIMEOUT_S)
-            yield data[:left]
-        else:
-            raise UnexpectedReply(self.address, "PSYNC")
-
-    def _line(self, timeout_s: float) -> str:
-        """Return the next line that is not empty. A master sends empty ones while it saves."""
-        while True:
-            self._received = self._received.lstrip(b"\n")
-            line, end, rest = self._received.partition(b"\r\n")
-            if end:
-                break
-            if len(line) > _LINE_BYTES_MAX:
-                raise UnexpectedReply(self.address, "PSYNC")
-            self._received += self._replica_link.receive_bytes(timeout_s)
-        self._received, text = rest, line.decode("utf-8", "replace")
-        if text.startswith("-"):
-            raise ReplyError(self.address, text[1:])
-        return text
+        return self._reader.snapshot()
 
     def interrupt(self) -> None:
         self._replica_link.interrupt()

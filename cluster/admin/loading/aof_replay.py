@@ -54,9 +54,14 @@ def replayed(directory: str) -> Iterator[str]:
         yield snapshot
 
 
+def node_command() -> list[str]:
+    """Return the command that starts a server of this installation, in any working directory."""
+    return [sys.executable, "-E", "-P", "-c", _RUN_NODE.format(path=list(map(os.path.abspath, sys.path)))]
+
+
 def _load_and_save(work: str, filename: str) -> str:
     """Run a server in ``work`` until it has loaded and saved. Return the end of its log if it fails."""
-    command = [sys.executable, "-E", "-P", "-c", _RUN_NODE.format(path=list(map(os.path.abspath, sys.path)))]
+    command = node_command()
     for name, value in {**_DIRECTIVES, "appendfilename": filename}.items():
         command += [f"--{name}", value]
     log = deque[bytes](maxlen=_LOG_LINES)

@@ -1,0 +1,31 @@
+"""What ``backup --follow`` reports each second with ``REPLCONF BACKUP-POINT``, for INFO, doctor and the metrics.
+
+The argument is the age of the last restore point in milliseconds, so the clocks need not agree. It is negative before
+the first point, and ``off`` lets the node forget a follower that was stopped for good. A restart does that too.
+"""
+
+from __future__ import annotations
+
+from cluster.base import clock
+from cluster.store.sessions.session import Session
+
+
+class FollowerReport:
+    def __init__(self) -> None:
+        self.point_unix_s: int | None = None
+        """0: the follower has no restore point. None: no follower has reported."""
+        self._client: Session | None = None
+
+    def note(self, client: Session, age_ms: int | None) -> None:
+        if age_ms is None:
+            self.point_unix_s, self._client = None, None
+            return
+        # A follower that restarts again and again without reaching a point must not hide the age of the last one.
+        point_unix_s = max(clock.system_unix_ms() - age_ms, 0) // 1000 if age_ms >= 0 else self.point_unix_s
+        self.point_unix_s, self._client = point_unix_s or 0, client
+
+    def info(self) -> str:
+        if self.point_unix_s is None or self._client is None:
+            return ""
+        age_s = max(clock.system_unix_ms() // 1000 - self.point_unix_s, 0) if self.point_unix_s else -1
+        return f"hashslot_follower_connected:{int(not self._client.closed)}\r\nhashslot_restore_point_age:{age_s}\r\n"
