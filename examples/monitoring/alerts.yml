@@ -95,10 +95,17 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "The node has refused connections, usually for maxclients."}
       - alert: BackupOld
-        expr: time() - max by (job) (hashslot_last_backup_timestamp_seconds) > 26 * 3600
+        expr: >-
+          time() - max by (job) (hashslot_last_backup_timestamp_seconds) > 26 * 3600
+          unless time() - max by (job) (hashslot_restore_point_timestamp_seconds) < 26 * 3600
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "No node has recorded a backup in the last 26 hours."}
+      - alert: RestorePointOld
+        expr: time() - max by (job) (hashslot_restore_point_timestamp_seconds) > 120
+        for: 3m
+        labels: {severity: warning}
+        annotations: {summary: "backup --follow has ended or is behind. Its output names the cause."}
       - alert: CertificateEndsSoon
         expr: hashslot_certificate_end_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}

@@ -149,6 +149,7 @@ STORIES: dict[str, list[tuple[str, str, str]]] = {
     "SaveFailed": [("redis_aof_last_write_status", "1", "0")],
     "ClientsRejected": [("redis_rejected_connections_total", "7", "0+1")],
     "BackupOld": [("hashslot_last_backup_timestamp_seconds", "60", "-100000")],
+    "RestorePointOld": [("hashslot_restore_point_timestamp_seconds", "0+120", "60")],
     "CertificateEndsSoon": [("hashslot_certificate_end_timestamp_seconds", "9000000", "90000")],
     "BusLinksRefused": [("redis_cluster_token_refusals", "7", "0+1")],
 }

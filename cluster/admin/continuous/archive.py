@@ -274,8 +274,8 @@ class PointLog:
 
     def close(self) -> None:
         """Close all open files, also those of an earlier run. On a full disk they stay open, which costs only space."""
-        if self._log is not None:
-            self._log, log = None, self._log
+        log, self._log = self._log, None
+        if log is not None:
             log.close()
         for point_file in self._archive.point_files():
             if point_file.is_open:

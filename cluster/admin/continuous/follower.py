@@ -124,9 +124,7 @@ class Follower:
         """Record a last point, and end the recorders."""
 
         def has_received_all() -> bool:
-            received = {
-                one.state.position.replid: one.state.position.offset for one in self._recorders if one.has_stream
-            }
+            received = dict(one.state.position for one in self._recorders if one.has_stream)
             wanted = self._pending[-1].positions if self._pending else ()
             return all(received.get(replid, offset) >= offset for replid, offset in wanted)
 
@@ -270,7 +268,7 @@ class Follower:
                 case Forked(position):
                     self._steering.note_fork(position.replid, self._context.now_ms())
                     if recorder.start.kind is not Kind.BASE:
-                        self._journal.note(f"The stream of {source.address} begins anew, with a base.")
+                        self._journal.note(f"The stream of {source.address} begins with a new base.")
                 case Stored(Base() as base):
                     self._catalog.add(base)
                     self._steering.note_base(base.replid, recorder.start.kind)
@@ -322,10 +320,9 @@ class Follower:
     def _forget_unknown_before(self, base: Base) -> None:
         """Look for unknown commands anew behind a base. It has their results, so a replay no longer meets them."""
         lineage = self._catalog.lineage(base.replid)
-        for key, position in list(self._unknown.items()):
-            if position.replid in lineage or not any(
-                one.state.position.replid == position.replid for one in self._recorders
-            ):
+        followed = {replid for one in self._recorders for replid in self._catalog.lineage(one.state.position.replid)}
+        for key, (replid, offset) in list(self._unknown.items()):
+            if (replid in lineage and offset <= base.offset) or replid not in followed:
                 del self._unknown[key]
                 self._journal.resolved(key, "")
         for recorder in self._recorders:

@@ -46,10 +46,10 @@ def find_uses(archive: Archive, catalog: Catalog, points: Iterable[Point], words
 
 def _last_positions(point: Point) -> dict[Position, str]:
     """Return the position and address of each master. Of the two positions of a target, the first one counts."""
-    first = {
-        shard.replid: (at, shard.address) for shard, at in zip(point.shards[::-1], point.positions[::-1], strict=True)
-    }
-    return dict(reversed(first.values()))
+    first: dict[str, tuple[Position, str]] = {}
+    for shard, position in zip(point.shards, point.positions, strict=True):
+        first.setdefault(shard.replid, (position, shard.address))
+    return dict(first.values())
 
 
 def _ends_of_streams(catalog: Catalog, last: Point) -> dict[Position, str]:

@@ -236,9 +236,8 @@ class Steering:
         elif situation.free_bytes < RESERVE_BYTES:
             orders.obstacles.append(Obstacle("The disk is full. Recording continues when it has space."))
         elif replid not in self._failed_syncs or self._may_fork(source, situation, orders):
-            orders.starts.append(
-                Start(source, Kind.CONTINUE, end, _branches_ahead(self._catalog, Position(replid, end)))
-            )
+            branches = _branches_ahead(self._catalog, Position(replid, end))
+            orders.starts.append(Start(source, Kind.CONTINUE, end, branches))
 
     def _renew_base(self, one: Recording, situation: Situation, orders: Orders) -> None:
         """Order a new base if a replay has become long. The nodes may share a machine, so only one forks at a time."""

@@ -41,7 +41,7 @@ class NameScanner:
 
     def new_names(self, data: bytes) -> list[bytes]:
         """Return the names that these next bytes have for the first time."""
-        found = []
+        found: list[bytes] = []
         for text in (self._tail + data[:_HEAD_BYTES_MAX], data):
             position = 0
             while len(found) < _NAMES_MAX and (match := self._pattern().search(text, position)):

@@ -20,6 +20,7 @@ from cluster.store.acl.passwords import hash_password, matches
 from cluster.store.recovery import lost_writes_file
 
 _LOSS_SHOWN_S: Final = 86_400
+_POINT_AGE_MAX_S: Final = 30
 
 
 def lost_shards(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
@@ -47,6 +48,25 @@ def lost_writes(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
                 (cli_command("lost-writes", address, path),),
                 (address,),
             )
+
+
+def failing_follower(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
+    """Find a ``backup --follow`` that has ended or lags. It reports to all nodes, so the newest report counts."""
+    if not (told := [report for report in reports if report.text("hashslot_restore_point_age")]):
+        return
+    ages_s = [age_s for report in told if (age_s := report.number("hashslot_restore_point_age")) >= 0]
+    last = f"its last restore point is {min(ages_s)} seconds old" if ages_s else "it has no restore point yet"
+    if not any(report.number("hashslot_follower_connected") for report in told):
+        node, off = told[0].node, ("REPLCONF", "BACKUP-POINT", "OFF")
+        yield Finding(
+            Severity.ERROR,
+            f"backup --follow is not running: {last}",
+            "start it again; if you have stopped it for good, clear this finding",
+            (cli_command("call", node.address, *off) if node.node_id else redis_cli(node.address, *off),),
+        )
+    elif not ages_s or min(ages_s) > _POINT_AGE_MAX_S:
+        severity = Severity.ERROR if ages_s else Severity.WARNING
+        yield Finding(severity, f"backup --follow is behind: {last}", "its output names the cause")
 
 
 def index_builds(reports: Sequence[Diagnostics]) -> Iterator[Finding]:

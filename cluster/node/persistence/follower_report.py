@@ -28,4 +28,5 @@ class FollowerReport:
         if self.point_unix_s is None or self._client is None:
             return ""
         age_s = max(clock.system_unix_ms() // 1000 - self.point_unix_s, 0) if self.point_unix_s else -1
-        return f"hashslot_follower_connected:{int(not self._client.closed)}\r\nhashslot_restore_point_age:{age_s}\r\n"
+        is_connected = self._client.id in self._client.server.sessions.by_id
+        return f"hashslot_follower_connected:{int(is_connected)}\r\nhashslot_restore_point_age:{age_s}\r\n"
