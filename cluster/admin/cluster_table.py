@@ -44,6 +44,7 @@ Line: TypeAlias = list[Piece]
 # The states that both the commands and the live view show.
 OK: Final = Piece("ok", Tone.GOOD)
 IN_SYNC: Final = Piece("in sync", Tone.GOOD)
+SYNCING: Final = Piece("syncing", Tone.WARNING)
 NOT_IN_SYNC: Final = Piece("not in sync", Tone.BAD)
 FAILED: Final = Piece("failed", Tone.BAD)
 NO_ANSWER: Final = Piece("no answer", Tone.BAD)
@@ -82,7 +83,7 @@ def in_shards(members: Iterable[Member]) -> list[Member]:
     """Sort the shards by their first slot, which a failover does not change, and put replicas below their master."""
     members = sorted(members, key=lambda member: _natural(member.address))
     masters = [member for member in members if member.master_id is None]
-    masters.sort(key=lambda master: (not master.slot_ranges, master.slot_ranges[:1]))
+    masters.sort(key=lambda master: (not master.slot_ranges, list(master.slot_ranges[:1])))
     places = {master.node_id: place for place, master in enumerate(masters)}
     return sorted(
         members, key=lambda one: (places.get(one.master_id or one.node_id, len(places)), one.master_id is not None)

@@ -270,7 +270,8 @@ def _shutdown_options(parser: argparse.ArgumentParser) -> None:
 def _rolling_restart_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--command", dest="shell_command", default="", metavar="TEXT", help="shell command that restarts one node")
-    add("--resume", metavar="STATE", help="continue the run that has printed this value")
+    add("--continue", dest="continues", action="store_true", help="continue a run that has stopped in a terminal here")
+    add("--resume", metavar="STATE", help="for scripts: continue the run that has printed this value")
     add("--wait", type=int, default=600, metavar="SECONDS", help="time for a node to return and sync (default 600)")
     add("--allow-unsaved", action="store_true", help="restart even if that undoes changes to settings or users")
 
@@ -468,7 +469,8 @@ COMMANDS: dict[str, Command] = {
         more="In addition to what check finds, this reports masters without replicas, replicas that lag or share\n"
         "their master's host, suspected nodes, clients that hold much memory, settings that a restart would undo,\n"
         "and differences in settings, member lists, users, functions and versions.\n"
-        "On a standalone server of Hashslot, it examines only safety snapshots, saves, memory and the refill.",
+        "Whatever refuses clients now is an error. On a standalone server of Hashslot, it examines only such\n"
+        "refusals, safety snapshots, saves and memory.",
     ),
     "config": Command(
         "get host:port pattern ... | set host:port name value ...",
@@ -537,6 +539,7 @@ COMMANDS: dict[str, Command] = {
         "scan all masters, and list the largest keys with slot and node",
         "bigkeys 127.0.0.1:7000 --count 20",
         _ranking_options,
+        _option("--by", "rank single keys, or the sums of key prefixes (default key)", choices=("key", "prefix")),
         more="Sizes are the estimates of MEMORY USAGE. A scan can miss the keys of a slot that moves meanwhile.",
     ),
     "slowlog": Command(

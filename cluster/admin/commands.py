@@ -371,7 +371,6 @@ def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
         if not info_field(info, "hashslot_version") or not info_field(info, "role"):
             raise
         return doctor.run_standalone_doctor(context, link, info)
-    report_absent(context, view, given_up=False)
     return doctor.run_doctor(context, view, arguments.certificate_days)
 
 
@@ -426,10 +425,10 @@ def run_hotkeys(context: Context, arguments: argparse.Namespace) -> bool:
 
 @_runs("bigkeys")
 def run_bigkeys(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.inspection.big_keys import show_big_keys
+    from cluster.admin.inspection.big_keys import show_big_keys, show_big_prefixes
 
     count = _count(arguments, 1000)
-    return show_big_keys(context, _load(context, arguments), count)
+    return (show_big_prefixes if arguments.by == "prefix" else show_big_keys)(context, _load(context, arguments), count)
 
 
 @_runs("slowlog")
@@ -474,7 +473,7 @@ def run_rolling_restart(context: Context, arguments: argparse.Namespace) -> bool
         raise UsageError("[ERR] Give the shell command that restarts one node with --command.")
     progress = Progress(()) if arguments.resume is None else Progress.parse(arguments.resume)
     restart = RollingRestart(context, arguments.shell_command, _wait_ms(arguments), arguments.allow_unsaved, progress)
-    return restart.run(_contact(arguments), arguments.yes)
+    return restart.run(_contact(arguments), arguments.yes, continues=arguments.continues)
 
 
 @_runs("lost-writes")

@@ -51,7 +51,10 @@ class NotAnAddress(UsageError):
 
 
 class Aborted(AdminError):
-    """An end without success, because the user refused or interrupted, or could not be asked."""
+    """An end without success, because the user refused or interrupted, or could not be asked, or after other errors.
+
+    The brief format prints it as the command's result, and not as a further error.
+    """
 
 
 class TlsError(AdminError):

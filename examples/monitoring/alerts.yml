@@ -86,6 +86,27 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "The node will soon refuse writes."}
+      - alert: RequestsRefused
+        expr: sum by (job, instance, err) (increase(redis_errors_total{err=~"OOM|MISCONF|NOREPLICAS|BUSY"}[5m])) > 0
+        labels: {severity: critical}
+        annotations: {summary: "The node refuses requests with {{ $labels.err }}. Run redis-cluster-cli doctor."}
+      - alert: ManyErrors
+        expr: >-
+          sum by (job, instance) (rate(redis_errors_total{err!~"MOVED|ASK|NOSCRIPT"}[5m]))
+          > sum by (job, instance) (rate(redis_commands_processed_total[5m])) / 20
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "More than one request in twenty gets an error. INFO errorstats names them."}
+      - alert: KeysEvicted
+        expr: increase(redis_evicted_keys_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations: {summary: "The node keeps evicting keys. Run redis-cluster-cli bigkeys --by prefix."}
+      - alert: CommandsSlow
+        expr: increase(redis_slowlog_last_id[5m]) > 30
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Slow commands keep delaying all clients of the node. Run redis-cluster-cli slowlog."}
       - alert: SaveFailed
         expr: redis_rdb_last_bgsave_status == 0 or redis_aof_last_write_status == 0
         labels: {severity: critical}

@@ -47,7 +47,7 @@ VALKEY = {"redis_version": "7.2.4", "valkey_version": "9.0.0"}
 
 _READING = re.compile(
     rb"(INFO|PING|DBSIZE|SELECT|H?SCAN|TYPE|HPTTL|MODULE|DUMP|MEMORY|DEBUG|ASKING|MULTI|EXEC|CLIENT|CONFIG GET|ACL LIST"
-    rb"|SLOWLOG GET"
+    rb"|SLOWLOG GET|SET hashslot-doctor|FT\._(DEFINITIONS|LIST)"
     rb"|FUNCTION (LIST|DUMP)|CLUSTER (NODES|MYID|INFO|COUNTKEYSINSLOT|GETKEYSINSLOT|GETSLOTMIGRATIONS|SLOT-STATS))\b"
 )
 _PROBLEM = re.compile(r"^(?:\[ERR\]|\[WARNING\]|\*\*\*|Warning).*", re.MULTILINE)
@@ -68,9 +68,9 @@ class World:
             name: MovingNode(self.cluster, Address(HOSTS[name], 7000), IDS[name], has_migrations=False) for name in IDS
         }
         self.cluster.nodes += [self.nodes[name] for name in MEMBERS]
-        self.cluster.form({_spelled(name): slots for name, slots in SLOTS.items()}, {_spelled("D"): _spelled("A")})
+        self.cluster.form({spelled(name): slots for name, slots in SLOTS.items()}, {spelled("D"): spelled("A")})
         self.cluster.nodes += [self.nodes[name] for name in "XY"]
-        self.user = person_at(self.cluster, *map(_spelled, answers))
+        self.user = person_at(self.cluster, *map(spelled, answers))
         self.user.context.console.err = self.user.screen
         self.events: list[tuple[Callable[[str], bool], Sequence[State]]] = []
         """The changes of state that wait for a command, a time or a question."""
@@ -92,7 +92,7 @@ class World:
             self.apply(event[1])
 
     def run(self, line: str) -> int:
-        name, arguments = parse(_spelled(line).split())
+        name, arguments = parse(spelled(line).split())
         arguments.yes = getattr(arguments, "yes", False)
         with patch.object(type(MACHINE.process), "new_random", lambda _process: random.Random(1)):
             return self.user.context.run(RUNNERS[name], arguments)
@@ -110,7 +110,7 @@ class World:
 State = Callable[[World], object]
 
 
-def _spelled(text: str) -> str:
+def spelled(text: str) -> str:
     return re.sub(r"(#?)\b([A-FXY])\b", lambda found: IDS[found[2]] if found[1] else f"{HOSTS[found[2]]}:7000", text)
 
 

@@ -146,6 +146,13 @@ STORIES: dict[str, list[tuple[str, str, str]]] = {
     ],
     "MoveStuck": [("hashslot_open_slots", "0", "1")],
     "MemoryNearlyFull": [("redis_memory_used_bytes", "95", "95"), ("redis_memory_max_bytes", "0", "100")],
+    "RequestsRefused": [('redis_errors_total{err="OOM"}', "7", "0+1"), ('redis_errors_total{err="MOVED"}', "0+9", "0")],
+    "ManyErrors": [
+        ('redis_errors_total{err="ERR"}', "0+1", "0+10"),
+        ("redis_commands_processed_total", "0+99", "0+99"),
+    ],
+    "KeysEvicted": [("redis_evicted_keys_total", "7", "0+1")],
+    "CommandsSlow": [("redis_slowlog_last_id", "0+1", "0+60")],
     "SaveFailed": [("redis_aof_last_write_status", "1", "0")],
     "ClientsRejected": [("redis_rejected_connections_total", "7", "0+1")],
     "BackupOld": [("hashslot_last_backup_timestamp_seconds", "60", "-100000")],

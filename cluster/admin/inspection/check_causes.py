@@ -6,6 +6,7 @@ its replica has an unknown master, and that slots are uncovered. Here that is on
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -35,19 +36,27 @@ class Cause(NamedTuple):
 def show_causes(console: Console, causes: Iterable[Cause], *, with_remedies: bool = True) -> None:
     for cause in causes:
         (console.error if cause.is_error else console.warn)(cause.text)
-        if with_remedies:
+        if with_remedies and cause.remedy:
             console.advise(cause.remedy)
+
+
+def as_sentence(clause: str, end: str = ".") -> str:
+    """Capitalise a clause, unless it begins with an address or a directive. One that ends in a command gets no stop."""
+    if re.match(r"[a-z]+[ ,]", clause) and not clause.startswith(("maxmemory", "requirepass", "masterauth", "crcmod")):
+        clause = clause[0].upper() + clause[1:]
+    has_command = re.search(r"\b(redis-cli|redis-cluster-cli|pip install) ", clause)
+    return clause if has_command or clause.endswith(("?", ".")) else clause + end
 
 
 def causes_of(view: ClusterView, findings: Findings) -> Iterator[Cause]:
     yield from absent_nodes(view)
     for problem, advice in findings.one_sided:
-        yield Cause(f"Node {problem}.", f"{advice[0].upper()}{advice[1:]}.")
+        yield Cause(f"Node {problem}.", as_sentence(advice))
     if findings.one_sided:
         return  # The tables of such nodes explain all else, and fix would make it worse.
     fix = f"To repair this: {cli_command('fix', view.contact.address)}"
     if has_no_slots(view):
-        yield Cause(f"{view.contact.address} is not part of a cluster with slots yet.", first_step(view))
+        yield Cause("There is no cluster yet, because no node has slots.", first_step(view))
         return
     of_absent = set().union(*(row.slots for row in view.absent), *(node.slots for node in view.failed_nodes))
     if unowned := findings.uncovered - of_absent - set(findings.open_slots):

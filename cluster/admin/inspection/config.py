@@ -11,6 +11,7 @@ from cluster.admin.connection import Link, call, read_info
 from cluster.admin.errors import NodeError, Refused, ReplyError, UsageError
 from cluster.admin.interrupt import StopAtNextStep
 from cluster.admin.nodes.node_config import OF_ONE_NODE, read_matching, read_unsaved, save_changes
+from cluster.admin.nodes.replica_links import require_logins_with
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterView, report_absent
 from cluster.admin.passwords import shown_command, without_arguments
@@ -44,6 +45,7 @@ def set_settings(context: Context, view: ClusterView, words: Sequence[str]) -> b
     require_common(values)
     if view.absent:
         raise Refused(f"[ERR] No answer from {', '.join(row.name for row in view.absent)}. Nothing was changed.")
+    require_logins_with(view, values)
     with StopAtNextStep(context.console, "change"):
         reported = apply_settings(context, _links(view), values)
         unsaved = {link: () if save(context, link, values) else values.keys() for link in reported}
@@ -58,16 +60,20 @@ def set_node_timeout(context: Context, view: ClusterView, timeout_ms: int) -> bo
     if timeout_ms < _SHORTEST_NODE_TIMEOUT_MS:
         raise UsageError(f"Setting a node timeout of less than {_SHORTEST_NODE_TIMEOUT_MS} milliseconds is a bad idea.")
     console, values = context.console, {"cluster-node-timeout": str(timeout_ms)}
-    console.info(">>> Reconfiguring node timeout in every cluster node...")
+    console.step(">>> Reconfiguring node timeout in every cluster node...")
     report_absent(context, view)
     links, failures = apply_settings(context, _links(view), values), 0
     for link in links:
-        if save(context, link, values):
-            console.warn(f"*** New timeout set for {link.address}")
-        else:
-            console.error(f"ERR setting node-timeout for {link.address}: it is not saved")
-            failures += 1
-    console.info(f">>> New node timeout set. {len(links) - failures} OK, {failures} ERR.")
+        is_saved = save(context, link, values)
+        failures += not is_saved
+        with console.redis_cli_lines():
+            if is_saved:
+                console.warn(f"*** New timeout set for {link.address}")
+            else:
+                console.error(f"ERR setting node-timeout for {link.address}: it is not saved")
+    console.step(f">>> New node timeout set. {len(links) - failures} OK, {failures} ERR.")
+    if not failures:
+        console.conclude(f"The node timeout is {timeout_ms} ms on all nodes.")
     return failures == 0
 
 

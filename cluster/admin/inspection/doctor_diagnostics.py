@@ -14,6 +14,7 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Connection, Link, call, call_text, info_field, info_fields
 from cluster.admin.errors import NodeError, ReplyError
+from cluster.admin.nodes.absences import Absence
 from cluster.admin.nodes.indexes import HiddenIndexes, Indexes, read_indexes
 from cluster.admin.nodes.memory import is_much_memory
 from cluster.admin.nodes.node_config import (
@@ -46,6 +47,7 @@ class Finding:
     advice: str = ""
     commands: tuple[str, ...] = ()  # Shell commands that repair the problem, in this order.
     nodes: tuple[Address, ...] = ()  # The nodes that a comparison wants changed.
+    is_effect: bool = False  # Another finding has its cause, so the brief format leaves it out.
 
 
 @attrs.frozen
@@ -68,6 +70,9 @@ class Diagnostics:
     login_settings: Mapping[str, str] = attrs.field(factory=dict)  # Those that ``settings`` can lack.
     clients: Sequence[Mapping[str, str]] = ()  # Its CLIENT LIST, if there was a reason to ask for it.
     unsaved: frozenset[str] = frozenset()  # The settings that a restart would undo. Only Hashslot tells them.
+    write_refusal: str = ""  # Its error for a write (doctor_refusals.py).
+    refuses_bus_links: bool = False
+    unexamined_ids: frozenset[str] = frozenset()  # The members that run, although they cannot be examined.
 
     @functools.cached_property
     def fields(self) -> Mapping[str, str]:
@@ -84,6 +89,11 @@ class Diagnostics:
         return int(text) if text.lstrip("-").isdecimal() else 0
 
 
+def running_ids(reports: Sequence[Diagnostics]) -> set[str]:
+    """Return the ids of the members that have given the CLI any answer."""
+    return {node_id for report in reports for node_id in (report.node.node_id, *report.unexamined_ids)}
+
+
 def gather(context: Context, view: ClusterView) -> list[Diagnostics]:
     """Collect the diagnostics of every node. A node that fails is reported and skipped."""
     reports: list[Diagnostics] = []
@@ -94,6 +104,9 @@ def gather(context: Context, view: ClusterView) -> list[Diagnostics]:
                 reports.append(_diagnostics_of(node))
             except NodeError as error:
                 context.console.left_out("node", str(node.address), str(error))
+    running = [node.node_id for node in view.failed_nodes]
+    running += [row.node_id for row in view.absent if view.absence_of(row) is not Absence.NO_ANSWER]
+    reports = [attrs.evolve(report, unexamined_ids=frozenset(running)) for report in reports]
     with_users = [report for report in reports if report.users is not None]
     for oldest in sorted(with_users, key=lambda report: release(report.fields)):
         with contextlib.suppress(NodeError):

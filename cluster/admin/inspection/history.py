@@ -25,6 +25,8 @@ from cluster.base.machine import MACHINE
 from cluster.extensions.history import wording
 from cluster.extensions.history.events import Event, EventKind, Party
 
+_SILENT = "does not answer"
+
 
 @attrs.frozen
 class Gap:
@@ -45,7 +47,7 @@ def show_history(context: Context, contact: Address, *, only_failovers: bool) ->
     answers = [_ask(node) for node in console.track("Reading the events", nodes)]
     event_reports = [answer for answer in answers if isinstance(answer, EventReport)]
     gaps = [answer for answer in answers if isinstance(answer, Gap)]
-    gaps += [Gap(Party(row.node_id, f"{row.host}:{row.port}" if row.port else ""), "does not answer") for row in absent]
+    gaps += [Gap(Party(row.node_id, f"{row.host}:{row.port}" if row.port else ""), _SILENT) for row in absent]
     with console.progress("Merging the events", 1) as bar:
         bar.show(0)
         events = [event for event in merge(event_reports) if event.kind is EventKind.FAILOVER or not only_failovers]
@@ -97,9 +99,10 @@ def _remarks(event_reports: list[EventReport], gaps: list[Gap]) -> Iterator[str]
             lead = f"{abs(one.ahead_ms) / 1000:.1f} s {'ahead of' if one.ahead_ms > 0 else 'behind'}"
             yield f"The clock of {one.node} is {lead} this machine's. Its times are corrected."
     for gap in gaps:
-        yield f"{gap.node} {gap.reason}."
+        if gap.reason != _SILENT:  # report_absent names these.
+            yield f"{gap.node} {gap.reason}."
     if gaps and event_reports:
-        yield "Only the new master knows all voters and a command's user, and only the former master the lost writes."
+        yield "Without the events of all nodes, a failover's voters, cause and lost writes can be incomplete."
     elif gaps and not any(gap.is_refusal for gap in gaps):
         yield "This cluster's failovers and slot migrations are recorded only in the logs of its nodes."
 

@@ -11,6 +11,7 @@ import re
 from typing import Final, NamedTuple
 
 from cluster.admin.address import Address
+from cluster.admin.amounts import counted
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call
 from cluster.admin.errors import AdminError, Refused, ReplyError, UnexpectedReply
@@ -21,10 +22,7 @@ from cluster.admin.printable import printable_name
 from cluster.slots.hashing import key_slot
 
 _TIMEOUT_S: Final = 10
-_UNSUPPORTED: Final = (
-    "it lacks HOTKEYS, which needs Redis 8.6, or Hashslot with 'compatible-with' redis-7.0 or redis-8.0 and "
-    "'strict-compatibility no'"
-)
+_UNSUPPORTED: Final = "it lacks HOTKEYS, which needs Redis 8.6, or Hashslot without strict-compatibility"
 _TRUNCATED_NAME: Final = re.compile(rb".{16384}\.\.\. \(\d+ bytes, crc32 \w{8}, slot (\d{1,5})\)", re.DOTALL)
 _REPLY_FIELDS: Final = {"cpu": b"by-cpu-time-us", "net": b"by-net-bytes"}
 _JSON_FIELDS: Final = {"cpu": "cpu_us", "net": "net_bytes"}
@@ -55,7 +53,7 @@ def show_hot_keys(context: Context, view: ClusterView, *, by: str, seconds: int,
                 started.append(node)
         if not started:
             raise Refused("[ERR] No master can be sampled.")
-        console.info(f">>> Sampling {len(started)} master(s) for {seconds} s")
+        console.info(f">>> Sampling {counted(len(started), 'master')} for {seconds} s")
         console.flush()
         context.sleep_s(seconds)
         for node in started:

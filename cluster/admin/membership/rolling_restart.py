@@ -24,9 +24,13 @@ from cluster.admin.membership import rolling_restart_plan as plan
 from cluster.admin.membership import switchover
 from cluster.admin.membership.data_checks import require_fit
 from cluster.admin.membership.rolling_restart_plan import SAFE_SETTINGS, Progress, Step
+from cluster.admin.membership.saved_progress import SavedProgress
 from cluster.admin.membership.shutdown import read_report, refusal, wait_out
 from cluster.admin.membership.shutdown_plan import Blocker, Report
 from cluster.admin.membership.successors import wait_until_idle
+from cluster.admin.nodes import absences
+from cluster.admin.nodes.absences import Absence
+from cluster.admin.nodes.members import show_cluster
 from cluster.admin.nodes.node_config import (
     OF_ONE_NODE,
     read_matching,
@@ -35,12 +39,15 @@ from cluster.admin.nodes.node_config import (
     read_users,
     unsaved_in,
 )
-from cluster.admin.nodes.replica_links import replica_pairs
-from cluster.admin.nodes.versions import hashslot_release
+from cluster.admin.nodes.replica_links import replica_pairs, require_no_obstacles, shard_pairs
+from cluster.admin.nodes.versions import hashslot_release, is_hashslot
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
 from cluster.base.shell_commands import cli_command
 
 _POLL_MS: Final = 250
+_STOPPED: Final = "No further node can restart"
+_OWN_DEFAULTS: Final = {("sanitize-dump-payload", "no", "clients")}
+"""The settings whose default in Hashslot is not that of Redis, each with Redis's value and Hashslot's."""
 
 
 @attrs.define
@@ -51,18 +58,28 @@ class RollingRestart:
     allows_unsaved: bool
     _progress: Progress
     _view: ClusterView = attrs.field(init=False)
+    _saved: SavedProgress = attrs.field(init=False)
     _reports: dict[str, Report] = attrs.field(factory=dict)  # By id, from the last time that the cluster was ready.
 
-    def run(self, contact: Address, accept: bool) -> bool:
+    def run(self, contact: Address, accept: bool, *, continues: bool = False) -> bool:
         """Restart all nodes, or those that an earlier run has left."""
         console = self.context.console
         self._view = load_view(self.context, contact)
-        console.info(">>> Checking the cluster")
+        self._saved = SavedProgress([node.node_id for node in (*self._view.nodes, *self._view.absent)])
+        if continues:
+            self._progress = self._saved.read()
+        elif not self._progress.masters and self._saved.exists():
+            console.warn("*** WARNING: An earlier run has not finished. With --continue, this one would complete it.")
+        console.step(">>> Checking the cluster")
         self._wait_until_ready(is_patient=bool(self._progress.masters))
         self._progress = self._progress._replace(masters=self._progress.masters or tuple(self._masters()))
         homes = self._homes()
         steps = self._plan(homes)
-        if steps and not accept and not console.confirm("Can I restart these nodes?"):
+        if (
+            steps
+            and not accept
+            and not console.confirm("Restart these nodes?" if console.is_brief else "Can I restart these nodes?")
+        ):
             raise Aborted("*** Not accepted. Nothing was changed.")
         try:
             with interrupted_by_signals():
@@ -75,6 +92,7 @@ class RollingRestart:
             raise
         except KeyboardInterrupt:
             raise Aborted("*** Interrupted.", hint=self._resume_hint()) from None
+        self._saved.delete()
         for node in self._view.nodes:
             if (home := homes.get(node.node_id)) not in (None, node.master_id or node.node_id):
                 remedy = cli_command("replicate", node.address, home)
@@ -85,7 +103,13 @@ class RollingRestart:
 
     def _resume_hint(self) -> str:
         self.context.console.result({"resume": str(self._progress)})
+        if self._save_progress():
+            return "To restart the other nodes, and restore roles and settings, repeat the command with --continue."
         return f"To continue, and restore roles and settings, repeat the command with: --resume {self._progress}"
+
+    def _save_progress(self) -> bool:
+        """Save the progress for ``--continue``. A script gets it as a value instead, because it may run elsewhere."""
+        return self.context.console.is_brief and self._saved.write(self._progress)
 
     def _masters(self) -> list[str]:
         return [node_id for node_id, report in self._reports.items() if report.myself.slot_ranges]
@@ -95,7 +119,9 @@ class RollingRestart:
         shards = {node.node_id: node.master_id or node.node_id for node in self._view.nodes}
         firsts = {shard: node_id for node_id, shard in shards.items() if node_id.startswith(self._progress.masters)}
         if len(firsts) != len(self._progress.masters) or firsts.keys() != set(self._masters()):
-            raise Refused("[ERR] The masters in --resume do not fit the shards of this cluster. Run without it.")
+            raise Refused(
+                "[ERR] The masters of the earlier run do not fit the shards of this cluster. Start a new run."
+            )
         return {node_id: firsts[shard] for node_id, shard in shards.items() if shard in firsts}
 
     def _plan(self, homes: Mapping[str, str]) -> list[Step]:
@@ -116,6 +142,7 @@ class RollingRestart:
             if text := plan.caution(self._reports[master.node_id], master.replica_count, min_replicas):
                 console.warn(f"*** WARNING: While one of its nodes restarts, the shard of {master.address} {text}.")
         steps = plan.plan_steps(pending, stand_ins, displaced)
+        show_cluster(self.context, view)
         console.info(">>> The plan")
         for step in steps:
             console.line(f"    {step.action} {view.node(step.node_id).address}")
@@ -137,7 +164,8 @@ class RollingRestart:
                     run_id = self._reports[master.node_id].fields["run_id"]
                     self._progress = self._progress._replace(undo=(run_id[:8], *values))
                 console.info(f">>> Step {number} of {len(steps)}: {step.action} {node.address}")
-                console.line(f"If this run is killed, continue with: --resume {self._progress}")
+                if not self._save_progress():
+                    console.line(f"If this run is killed, continue with: --resume {self._progress}")
                 console.flush()
                 if step.action == "restart":
                     if self._progress.undo:
@@ -210,7 +238,9 @@ class RollingRestart:
             raise Refused(f"[ERR] The command for {node.address} {problem}.", hint="Make sure that this node runs.")
         self._wait_until_ready(restarting=node.node_id)
         after = _configuration(self._view.node(node.node_id)) if compares else {}
-        if names := [name for name, value in before.items() if after.get(name, value) != value]:
+        changed = [name for name, value in before.items() if after.get(name, value) != value]
+        expected = _OWN_DEFAULTS if is_hashslot(self._reports[node.node_id].fields) else set()
+        if names := [name for name in changed if (name, str(before[name]), str(after[name])) not in expected]:
             raise Refused(
                 f"[ERR] The restart of {node.address} has changed its {', '.join(sorted(names))}.",
                 hint="If you intend that, add --allow-unsaved. Otherwise save the other nodes' configuration, and\n"
@@ -226,18 +256,22 @@ class RollingRestart:
         if not found and self._progress.undo:
             self._restore_settings()
         if found := found or ([] if self.allows_unsaved else list(plan.unsaved_settings(list(self._reports.values())))):
-            raise refusal(found, "No further node can restart")
+            raise refusal(found, _STOPPED)
 
     def _look(self, restarting: str) -> list[Blocker]:
         """Ask all nodes, and return what is in the way. If nothing is, keep their reports."""
         try:
             view = self._view = self._discover(restarting)
+            for row in view.absent:
+                _require_login(row.name, view.errors.get(row.node_id))
+            require_no_obstacles(shard_pairs(view), _STOPPED)
             reports = {node.node_id: read_report(node) for node in (*view.nodes, *view.failed_nodes)}
             found = self._processes(reports, restarting) or list(plan.obstacles(list(reports.values())))
             if view.failed_nodes and not found:  # The view is older than the reports, and lacks that node.
                 found = [Blocker(f"{view.failed_nodes[0].address} is marked as failed", is_transient=True)]
             behind = {} if found else switchover.wait_for_sync(self.context, dict(replica_pairs(view)))
         except NodeError as error:
+            _require_login(str(error.address), error)
             return [Blocker(str(error), is_transient=isinstance(error, ReplyError) and error.is_temporary)]
         found += [Blocker(f"{node.address} {cause}", is_transient=True) for node, cause in behind.items()]
         if not found:
@@ -264,6 +298,16 @@ class RollingRestart:
             elif node_id != restarting:
                 raise Refused(f"[ERR] {former.address} has restarted, although it was not its turn.")
         return found
+
+
+def _require_login(name: str, error: AdminError | None) -> None:
+    """Raise Refused for a node that refuses the CLI's login, because no wait changes that."""
+    if Absence.of(error) is Absence.LOGIN_REFUSED:
+        raise Refused(
+            f"[ERR] {_STOPPED}: {name} {absences.describe(error)}.",
+            hint="It runs with another password than the other nodes. Put the former one back into its files, and "
+            "restart it.\nA password must be changed while the nodes run: see docs/how-to/security.md.",
+        )
 
 
 def run_in_shell(context: Context, command: str, variables: Mapping[str, str], wait_ms: int) -> str:

@@ -35,6 +35,7 @@ from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.failure_domains import read_hosts
 from cluster.admin.nodes.memory import memory_shortage
 from cluster.admin.nodes.node_config import read_replica_priority, read_setting
+from cluster.admin.nodes.replica_links import require_no_obstacles
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView, load_view, read_myself, read_nodes
 from cluster.admin.passwords import without_logins
 from cluster.admin.slots.key_migration import MigrationOptions
@@ -142,6 +143,8 @@ def _checked_plan(
         require_other_copy(view, node)
     for node_id, shard_id in plan.moves:
         require_fit(view.node(shard_id), view.node(node_id))
+    links = [*plan.moves, *((one, plan.masters[shard]) for shard, ids in plan.shards.items() for one in ids)]
+    require_no_obstacles((view.node(one), view.node(other)) for one, other in links if one != other)
     for master, successor in (map(view.node, pair) for pair in plan.masters.items()):
         if successor is not master:
             require_same_persistence(context, master, successor)

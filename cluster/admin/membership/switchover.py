@@ -25,6 +25,7 @@ from cluster.admin.nodes.failure_domains import failure_domains, hosts_of
 from cluster.admin.nodes.lookup import find_node
 from cluster.admin.nodes.node_config import read_replica_priority
 from cluster.admin.nodes.node_table import slots_text
+from cluster.admin.nodes.replica_links import require_no_obstacles
 from cluster.admin.nodes.view import ZONE_FIELD, ClusterNode, ClusterView, read_myself, read_nodes, report_absent
 from cluster.base.shell_commands import cli_command
 
@@ -254,6 +255,8 @@ def _execute(context: Context, view: ClusterView, moves: Mapping[ClusterNode, Cl
 def promote(context: Context, view: ClusterView, replica: ClusterNode, master: ClusterNode) -> None:
     """Let a replica that is in sync take over, and wait until all nodes know the new owner of the slots."""
     _require_electable(view, master)  # Earlier checks may be outdated.
+    shard = [node for node in view.nodes if node.master_id == master.node_id and node is not replica]
+    require_no_obstacles([(node, replica) for node in (master, *shard)], "No failover was started")
     HandOver(context, view.nodes).promote(replica, master)
 
 

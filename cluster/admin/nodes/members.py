@@ -57,7 +57,7 @@ def members_of(view: ClusterView, fields: Mapping[ClusterNode, Mapping[str, str]
 def _state(node: ClusterNode, fields: Mapping[str, str]) -> Piece:
     if node.is_replica:
         if fields.get("master_sync_in_progress") == "1":
-            return Piece("syncing", Tone.WARNING)
+            return table.SYNCING
         return (
             table.IN_SYNC if fields.get("master_link_status") == "up" and not failure_of(fields) else table.NOT_IN_SYNC
         )

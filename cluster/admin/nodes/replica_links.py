@@ -7,7 +7,9 @@ cause is read from the settings of both nodes, which needs no wait for a sync. N
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import permutations
 from typing import Final
 
 import attrs
@@ -19,7 +21,7 @@ from cluster.admin.nodes.node_config import read_named_settings, read_users, red
 from cluster.admin.nodes.peer_address import peer_address
 from cluster.admin.nodes.user_rules import meaning
 from cluster.admin.nodes.view import ClusterNode, ClusterView
-from cluster.base.shell_commands import Placeholder
+from cluster.base.shell_commands import Placeholder, cli_command
 from cluster.store.acl.passwords import hash_password, matches
 
 _CONNECT_TIMEOUT_MS: Final = 3000
@@ -30,6 +32,7 @@ _POLL_MS: Final = 100
 _SETTINGS: Final = ("masterauth", "masteruser", "requirepass", "tls-replication", "port", "tls-port")
 UNLISTED_SETTINGS: Final = ("cluster-share-users", "cluster-members", "tls-auth-clients-user")
 """The directives about logins that CONFIG GET * can leave out."""
+_UNCHANGED: Final = "Nothing was changed"
 _NO_PASSWORD: Final = "its master requires a password, and masterauth is not set"
 _SYNC_COMMANDS: Final = frozenset({"psync", "sync"})
 _SYNC_CATEGORIES: Final = dict.fromkeys(("admin", "dangerous", "slow"), _SYNC_COMMANDS)
@@ -140,19 +143,59 @@ def report_obstacles(
     return errors
 
 
-def require_no_obstacles(pairs: Iterable[tuple[ClusterNode, ClusterNode]]) -> None:
-    """Raise Refused if the settings show that a node could not sync from the master that it is to get."""
+def require_no_obstacles(pairs: Iterable[tuple[ClusterNode, ClusterNode]], outcome: str = _UNCHANGED) -> None:
+    """Raise Refused if the settings show that a node could not sync from the master that it has or is to get."""
+    access = functools.cache(_read_access)
     for replica, master in pairs:
-        if cause := sync_obstacle(_read_access(replica), _read_access(master)):
+        if cause := sync_obstacle(access(replica), access(master)):
             command = redis_cli(replica.address, "CONFIG", "SET", "masterauth", Placeholder("password"))
             hint = f"Each node can become a replica, so set it on all, also in their files:\n  {command}"
+            raise Refused(f"[ERR] {_describe(replica, master, cause)}. {outcome}.", hint * ("masterauth" in cause))
+
+
+def require_logins_with(view: ClusterView, values: Mapping[str, str]) -> None:
+    """Raise Refused if these values on all nodes would keep a replica from logging in.
+
+    A link that is open survives a new ``requirepass``, so the mistake would show only at the next restart or failover.
+    """
+    if values.keys().isdisjoint(("requirepass", "masterauth", "masteruser")):
+        return
+    access = functools.cache(_read_access)
+    for replica, master in shard_pairs(view):
+        cause = sync_obstacle(_with_settings(access(replica), values), _with_settings(access(master), values))
+        if cause and not sync_obstacle(access(replica), access(master)):
+            password = Placeholder("password")
+            both = cli_command("config", "set", view.contact.address, "requirepass", password, "masterauth", password)
             raise Refused(
-                f"[ERR] {_describe(replica, master, cause)}. Nothing was changed.", hint * ("masterauth" in cause)
+                f"[ERR] With that, {replica.address} could not sync from {master.address}: {cause}. {_UNCHANGED}.",
+                hint=f"Change both ends in one command:\n  {both}",
             )
 
 
+def _with_settings(access: Access, values: Mapping[str, str]) -> Access:
+    """Return a node's access after CONFIG SET. ``requirepass`` replaces all passwords of the default user."""
+    users = access.users
+    if users is not None and "requirepass" in values:
+        password = values["requirepass"].encode("utf-8", "surrogateescape")
+        rules = [rule for rule in users.get("default", "").split(" ") if rule != "nopass" and rule[:1] != "#"]
+        login = f"#{hash_password(password).decode()}" if password else "nopass"
+        users = {**users, "default": " ".join([login, *rules])}
+    return Access({**access.settings, **values}, users)
+
+
 def _describe(replica: ClusterNode, master: ClusterNode, cause: str) -> str:
+    if replica.slots:
+        return f"As a replica, {replica.address} could not sync from {master.address}: {cause}"
     return f"The replica {replica.address} cannot sync from {master.address}: {cause}"
+
+
+def shard_pairs(view: ClusterView) -> list[tuple[ClusterNode, ClusterNode]]:
+    """Return each replica with its master, and then the links that a failover in any shard could open."""
+    shards: dict[str, list[ClusterNode]] = {}
+    for node in view.nodes:
+        shards.setdefault(node.master_id or node.node_id, []).append(node)
+    possible = (pair for shard in shards.values() for pair in permutations(shard, 2))
+    return list(dict.fromkeys([*replica_pairs(view), *possible]))
 
 
 def replica_pairs(view: ClusterView) -> list[tuple[ClusterNode, ClusterNode]]:

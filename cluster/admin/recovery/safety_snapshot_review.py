@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import os
 import re
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -29,7 +30,7 @@ from cluster.admin.recovery.safety_snapshot_search import Listing, find_here
 from cluster.base.clock import unix_ms
 from cluster.base.resp.quoting import quote
 from cluster.base.shell_commands import as_argument, cli_command
-from cluster.store.recovery.safety_snapshots import NOTE_SUFFIX, State
+from cluster.store.recovery.safety_snapshots import NAME, NOTE_SUFFIX, State
 
 _LISTED_KEYS: Final = 100
 """The most keys of each kind in ``--json`` and on a terminal. A pipe gets all."""
@@ -137,8 +138,10 @@ class SafetySnapshotReview:
             f"Keys that are missing: {missing.count}, that differ: {differing.count}, "
             f"that are equal: {comparison.equal}, that have expired: {comparison.expired}."
         )
+        # Any other file, such as that of a backup, is there for a later loss.
+        is_safety_snapshot = NAME.fullmatch(os.path.basename(os.path.normpath(path))) is not None
         if comparison.adds_nothing:
-            console.ok("The file adds nothing to the current data and can be deleted.")
+            console.ok(f"The file adds nothing to the current data{' and can be deleted' * is_safety_snapshot}.")
             return []
         steps = {}
         if missing.count or missing.definitions:
@@ -149,7 +152,8 @@ class SafetySnapshotReview:
             steps[text] = self._command("restore", path, "--match", _only(key), "--overwrite")
         for text, command in steps.items():
             console.line(f"{text}\n  {command}")
-        console.line("When you need nothing more from the file, delete it on its node.")
+        if is_safety_snapshot:
+            console.line("When you need nothing more from the file, delete it on its node.")
         return list(steps.values())
 
     def _command(self, name: str, path: str, *options: str | bytes) -> str:

@@ -11,9 +11,9 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeAlias
 
-import attrs
-
+from cluster.admin import cluster_table as table
 from cluster.admin.amounts import short_bytes, short_count
+from cluster.admin.cluster_table import Member, Piece, Row, Tone
 from cluster.admin.slots.migration_jobs import Job, progress_text
 from cluster.admin.watch.live_model import ClusterSnapshot, Event, NodeState, Severity, Shard
 from cluster.extensions.history.wording import counted
@@ -30,6 +30,14 @@ GOOD, BAD, FAINT, HEADING = "#6fc276", "bold #ff6b6b", "#8a8f98", "bold #8a8f98"
 WARNING = "#e6c34a"
 RED_BAR, YELLOW_BAR = "bold #ffffff on #c62828", f"bold #101418 on {WARNING}"
 _SEVERITY_STYLE = {Severity.GOOD: GOOD, Severity.NOTE: "", Severity.BAD: BAD}
+_STYLES = {
+    Tone.PLAIN: "",
+    Tone.FAINT: FAINT,
+    Tone.HEADING: HEADING,
+    Tone.GOOD: GOOD,
+    Tone.WARNING: WARNING,
+    Tone.BAD: BAD,
+}
 _LAG_SHOWN_BYTES = 64 * 1024  # A smaller lag is normal, because the nodes do not answer at the same moment.
 _NODE_WIDTH_MAX = 34
 _STATE_WIDTH = 14  # Columns of the table are left out until the state has this much room.
@@ -179,15 +187,9 @@ def _labels(nodes: Iterable[NodeState]) -> dict[str, str]:
 # The table
 
 
-@attrs.frozen
-class _Row:
-    mark: tuple[str, str]
-    cells: dict[str, str]  # By heading.
-    state: Line
-
-
-_HEADINGS = ("node", "slots", "keys", "memory", "maxmemory", "clients", "req/s")
-_LEFT_OUT_FIRST = ("slots", "keys", "memory", "clients", "req/s", "maxmemory")
+_FURTHER_COLUMNS = ("MEMORY", "MAXMEMORY", "CLIENTS", "REQ/S")
+_BY_IMPORTANCE = ("MAXMEMORY", "REQ/S", "SLOTS", "KEYS", "MEMORY", "ID", "CLIENTS", "ROLE")
+"""The slot map takes the place of the ranges."""
 
 
 def node_table(picture: ClusterSnapshot, width: int, height: int) -> list[Line]:
@@ -201,34 +203,33 @@ def node_table(picture: ClusterSnapshot, width: int, height: int) -> list[Line]:
     is_compact = len(moves) + len(picture.nodes) + 1 > height and any(shard.replicas for shard in shards)
     if len(moves) + len(shards) + 1 > height:
         shards.sort(key=_urgency)
-    rows = []
+    marks, rows = [(" ", "")], []
     for shard in shards:
         for node in (shard.master,) if is_compact else (shard.master, *shard.replicas):
-            mark, indent = ("■", "") if node is shard.master else ("└", "  ")
             name = labels[node.node_id] if width < _NARROW_COLUMNS else str(node.address)
-            cells = {"node": (indent + name)[:_NODE_WIDTH_MAX], **_load(node, has_gauge=width >= _GAUGE_COLUMNS)}
-            if node.is_master and picture.groups is None:
-                cells["slots"] = str(node.slot_count)
-            state = _shard_state(shard, labels) if is_compact else [_state(node)]
-            rows.append(_Row((mark, colour_of(shard.master)), cells, state))
-    widths = {
-        heading: max(len(heading), *lengths)
-        for heading in _HEADINGS
-        if (lengths := [len(row.cells[heading]) for row in rows if heading in row.cells])
-    }
-    for heading in _LEFT_OUT_FIRST:
-        if 2 + sum(widths.values()) + 2 * len(widths) + _STATE_WIDTH > width:
-            widths.pop(heading, None)
-    top = _Row((" ", ""), {name: name for name in widths}, [("replicas" if is_compact else "state", HEADING)])
-    lines = [_line(row, widths, HEADING if row is top else "") for row in (top, *rows)]
+            cells = table.cells_of(Member(name[:_NODE_WIDTH_MAX], node.node_id, node.master_id))
+            cells["SLOTS"] = str(node.slot_count) if node.is_master and picture.groups is None else ""
+            if is_compact or picture.groups is not None:  # The replicas need the room. Under Sentinel, there is no id.
+                del cells["ID"]
+            if is_compact:
+                del cells["ROLE"]
+            cells |= _load(node, has_gauge=width >= _GAUGE_COLUMNS)
+            marks.append(("■" if node is shard.master else "└", colour_of(shard.master)))
+            rows.append(Row(cells, _shard_state(shard, labels) if is_compact else [_state(node)]))
+    room = width - 2 - _STATE_WIDTH
+    laid_out = table.lay_out(rows, room, _BY_IMPORTANCE, _FURTHER_COLUMNS, "REPLICAS" if is_compact else "STATE")
+    lines = [
+        [mark, (" ", ""), *((text, _STYLES[tone]) for text, tone in line)]
+        for mark, line in zip(marks, laid_out, strict=True)
+    ]
     return [_cut(line, width) for line in (*moves, *lines)]
 
 
 def _urgency(shard: Shard) -> tuple[bool, ...]:
     """Sort unserved slots first, then shards with an error, with a warning, and without a replica."""
-    styles = {style for _text, style in map(_state, (shard.master, *shard.replicas))}
+    tones = {tone for _text, tone in map(_state, (shard.master, *shard.replicas))}
     is_served = shard.master.is_working or not shard.master.slot_count
-    return is_served, BAD not in styles, WARNING not in styles, bool(shard.replicas)
+    return is_served, Tone.BAD not in tones, Tone.WARNING not in tones, bool(shard.replicas)
 
 
 def _move_line(picture: ClusterSnapshot, job: Job, labels: dict[str, str], width: int) -> Line:
@@ -239,20 +240,15 @@ def _move_line(picture: ClusterSnapshot, job: Job, labels: dict[str, str], width
     return [(head, colour_of(picture.nodes[job.source_id])), (progress_text(job), ""), (f"  {job.message}", WARNING)]
 
 
-def _line(row: _Row, widths: dict[str, int], style: str) -> Line:
-    cells = (f"{row.cells.get(name, ''):{'<' if name == 'node' else '>'}{width}}" for name, width in widths.items())
-    return [row.mark, (f" {'  '.join(cells)}  ", style), *row.state]
-
-
-def _shard_state(shard: Shard, labels: dict[str, str]) -> Line:
-    state = [] if shard.master.is_working and not shard.master.suspected_by else [_state(shard.master), ("  ", "")]
+def _shard_state(shard: Shard, labels: dict[str, str]) -> table.Line:
+    is_well = shard.master.is_working and not shard.master.suspected_by
+    state = [] if is_well else [_state(shard.master), Piece("  ")]
     for node in shard.replicas:
-        text, style = _state(node)
-        is_well = text == "in sync"
+        text, tone = own = _state(node)
         state += [
-            ("● " if is_well else "▲ ", style),
-            (labels[node.node_id], ""),
-            ("  " if is_well else f" {text}  ", style),
+            Piece("● " if own == table.IN_SYNC else "▲ ", tone),
+            Piece(labels[node.node_id]),
+            Piece("  " if own == table.IN_SYNC else f" {text}  ", tone),
         ]
     return state
 
@@ -262,16 +258,16 @@ def _load(node: NodeState, *, has_gauge: bool) -> dict[str, str]:
     if not node.run_id:
         return {}
     cells = {
-        "keys": short_count(node.key_count),
-        "memory": short_bytes(node.memory_bytes),
-        "clients": short_count(node.client_count),
-        "req/s": short_count(node.requests_per_s),
+        "KEYS": short_count(node.key_count),
+        "MEMORY": short_bytes(node.memory_bytes),
+        "CLIENTS": short_count(node.client_count),
+        "REQ/S": short_count(node.requests_per_s),
     }
     if node.memory_limit_bytes:
         percent = _memory_percent(node)
         gauge = ("━" * (min(percent, 100) // 5)).ljust(20, "·")
         limit = short_bytes(node.memory_limit_bytes)
-        cells["maxmemory"] = f"{gauge} {percent:3}% of {limit:>7}" if has_gauge else f"{percent}%"
+        cells["MAXMEMORY"] = f"{gauge} {percent:3}% of {limit:>7}" if has_gauge else f"{percent}%"
     return cells
 
 
@@ -279,23 +275,23 @@ def _memory_percent(node: NodeState) -> int:
     return 100 * node.memory_bytes // node.memory_limit_bytes if node.memory_limit_bytes else 0
 
 
-def _state(node: NodeState) -> tuple[str, str]:
-    """Return the state of a node in a few words, with their style."""
+def _state(node: NodeState) -> Piece:
+    """Return the state of a node in a few words."""
     if node.is_failed:
-        return "failed", BAD
+        return table.FAILED
     if node.suspected_by:
-        return f"suspected by {node.suspected_by}", BAD
+        return Piece(f"suspected by {node.suspected_by}", Tone.BAD)
     if not node.is_answering:
-        return "no answer", BAD
+        return table.NO_ANSWER
     if node.is_locked:
-        return "login refused", WARNING
+        return table.LOGIN_REFUSED
     if node.is_master:
-        return ("near maxmemory", WARNING) if _memory_percent(node) >= _NEARLY_FULL_PERCENT else ("ok", GOOD)
+        return Piece("near maxmemory", Tone.WARNING) if _memory_percent(node) >= _NEARLY_FULL_PERCENT else table.OK
     if not node.is_link_up:
-        return "not in sync", BAD
+        return table.NOT_IN_SYNC
     if node.lag_bytes > _LAG_SHOWN_BYTES:
-        return f"{short_bytes(node.lag_bytes)} behind", WARNING
-    return "in sync", GOOD
+        return Piece(f"{short_bytes(node.lag_bytes)} behind", Tone.WARNING)
+    return table.IN_SYNC
 
 
 def _cut(line: Line, width: int) -> Line:

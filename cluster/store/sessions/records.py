@@ -78,6 +78,11 @@ BORROWED_ARITIES: Final = {b"zrank": -3, b"zrevrank": -3}
 """Commands that take more arguments than their record says, because they have an option of Redis 8.0."""
 
 
+def offered_from_redis_8_8(has_all: bool) -> dict[str, tuple[str, ...]]:
+    """Return those of BACKPORTED_FROM_REDIS_8_8 that a mode has. Each has HOTKEYS, which the CLI's diagnostics need."""
+    return {name: each for name, each in BACKPORTED_FROM_REDIS_8_8.items() if has_all or name.startswith("hotkeys")}
+
+
 @cache
 def changed_records(compat_mode: str) -> tuple[CommandEntry, ...]:
     """Return the commands that Redis 7.0 lacks or describes otherwise."""

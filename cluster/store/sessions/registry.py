@@ -451,16 +451,15 @@ def load_command_table(compat_mode: str, *, is_strict: bool = False) -> CommandT
     borrows = COMPAT_MODES[compat_mode].borrows_commands and not is_strict
     records = recorded.with_additions(read_records(compat_mode), recorded.borrowed_records() if borrows else [])
     later = _records_of_redis_8_8(recorded.BACKPORTED_FROM_REDIS_8_8)
-    borrows_later = COMPAT_MODES[compat_mode].borrows_from_redis_8_8 and not is_strict
-    records = recorded.with_additions(records, later if borrows_later else [])
+    offered = {} if is_strict else recorded.offered_from_redis_8_8(COMPAT_MODES[compat_mode].borrows_from_redis_8_8)
+    records = recorded.with_additions(records, _records_of_redis_8_8(offered))
     of_modules = _records_of_redis_8_8(module_commands())
     records = recorded.with_additions(records, of_modules)
     if is_strict:
         records = [record for record in records if record not in of_modules]
     table = CommandTable([row for record in records if (row := _build_row(record, declared)) is not None])
     permissions, arities = (recorded.BACKPORTED_FROM_REDIS_8, recorded.BORROWED_ARITIES) if borrows else ({}, {})
-    if borrows_later:
-        permissions = permissions | recorded.BACKPORTED_FROM_REDIS_8_8
+    permissions = permissions | offered
     for each in table.all_rows():
         each.arity = arities.get(each.name, each.arity)
         if needed := permissions.get(each.name.decode()):

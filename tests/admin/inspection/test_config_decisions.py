@@ -100,6 +100,7 @@ SAVED = f"{sent(ORDER, 'SET hz 20')}; {sent(ORDER, 'REWRITE')}"
     fails(
         "a restore never removes a password",
         "config set A requirepass secret",
+        on("ABCDEF", settings={"masterauth": "secret"}),
         answers("A", "CONFIG SET", NOPERM),
         says=["node D: it may keep", "A refuses"],
         sends=sent("DA", "SET requirepass secret"),

@@ -14,10 +14,10 @@ import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.connection import ErrorReply
-from cluster.admin.inspection.doctor import examine, examine_installation, run_doctor, table
+from cluster.admin.inspection.doctor import examine, examine_installation, run_doctor, table_members
 from cluster.admin.inspection.doctor_diagnostics import Diagnostics, Finding, Severity, gather
 from cluster.admin.nodes import durable_shards
-from cluster.admin.nodes.view import load_view
+from cluster.admin.nodes.view import ClusterView, load_view
 from cluster.store.acl.passwords import hash_password
 from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from tests.admin.cluster_model import ModelCluster, ModelNode
@@ -307,8 +307,9 @@ def test_a_replica_that_waits_for_its_first_sync_is_no_error(
 
     (finding,) = (each for each in examine(list(facts.values())) if each.text.startswith("10.0.0.1:7001"))
     assert (finding.severity, "masterauth" in finding.advice) == (severity, severity is Severity.ERROR)
-    (row,) = (row for row in table(list(facts.values())) if "10.0.0.1:7001" in row)
-    assert ("replica (down)" if severity is Severity.ERROR else "replica (syncing)") in row
+    view = ClusterView([fact.node for fact in facts.values()])
+    (row,) = (row for row in table_members(view, list(facts.values())) if row.address == "10.0.0.1:7001")
+    assert row.state.text == ("not in sync" if severity is Severity.ERROR else "syncing")
 
 
 def test_a_node_that_refuses_config_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -335,21 +336,6 @@ def test_errors_come_first() -> None:
     found = examine(facts_of(cluster), unreachable_masters=1)
 
     assert [finding.severity for finding in found] == [Severity.ERROR, Severity.ERROR, Severity.WARNING]
-
-
-def test_the_table_has_replicas_under_their_masters() -> None:
-    lines = table(facts_of(healthy()))
-
-    assert [line.split()[0] for line in lines] == [
-        "NODE",
-        "10.0.0.1:7000",
-        "10.0.0.3:7001",
-        "10.0.0.2:7000",
-        "10.0.0.1:7001",
-        "10.0.0.3:7000",
-        "10.0.0.2:7001",
-    ]
-    assert len({line.index("ok") for line in lines[1:]}) == 1
 
 
 def test_the_command_prints_advice_as_commands_and_fails_on_errors() -> None:

@@ -12,6 +12,7 @@ import attrs
 import pytest
 
 from cluster.admin.address import Address
+from cluster.admin.connection import ErrorReply
 from cluster.admin.membership import rolling_restart
 from tests.admin.cluster_model import ModelCluster
 from tests.admin.decisions import (
@@ -39,6 +40,7 @@ from tests.admin.decisions import (
     reports,
     succeeds,
     table,
+    terminal,
     unsynced,
 )
 from tests.admin.fake_user import person_at
@@ -129,6 +131,30 @@ def ends(command: str) -> State:
         sends="D RESTART",
     ),
     succeeds("Redis keeps its settings", RUN, redis, sends=ALL),
+    succeeds(
+        "Hashslot has its own default",
+        RUN,
+        redis,
+        on(MEMBERS, settings={"sanitize-dump-payload": "no"}),
+        after("D RESTART", on("D", settings={"sanitize-dump-payload": "clients"}, info=HASHSLOT)),
+        sends=ALL,
+    ),
+    fails(
+        "the restarted node refuses the login",
+        RUN,
+        after("D RESTART", answers("D", "", ErrorReply("NOAUTH Authentication required."))),
+        says=["D refuses the login (NOAUTH)", HINT],
+        sends="D RESTART",
+        waits_s=0,
+    ),
+    fails(
+        "a master could not log in as a replica",
+        RUN,
+        on(MEMBERS, settings={"masterauth": "secret", "requirepass": "secret"}),
+        on("B", settings={"masterauth": ""}),
+        says="As a replica, B could not sync from E",
+        waits_s=0,
+    ),
     fails(
         "Redis loses a setting",
         RUN,
@@ -263,6 +289,26 @@ def ends(command: str) -> State:
     fails("resume with a damaged value", f"{RUN} --resume aaaa", says="--resume takes"),
 )
 def test_rolling_restart_decides(row: Row, monkeypatch: pytest.MonkeyPatch) -> None:
+    verify(row, monkeypatch)
+
+
+def test_rolling_restart_on_a_terminal_continues_without_a_value(monkeypatch, tmp_path) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    stop = after("E RESTART", on("A", info={"unsaved_directives": "hz"}))
+    first, rest = ALL.split("; F RESTART")
+
+    verify(fails("", RUN, terminal, stop, says="with --continue.", never_says=STATE, sends=first), monkeypatch)
+    verify(succeeds("", f"{RUN} --continue", terminal, sends=f"E RESTART; F RESTART{rest}"), monkeypatch)
+    verify(fails("", f"{RUN} --continue", terminal, says="no unfinished run"), monkeypatch)
+
+
+def test_rolling_restart_prints_the_value_if_it_cannot_save_its_progress(monkeypatch) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", os.devnull)
+
+    verify(fails("", RUN, terminal, ends("has failed"), says=HINT, sends="D RESTART"), monkeypatch)
+
+
+def verify(row: Row, monkeypatch: pytest.MonkeyPatch) -> None:
     def prepare(world: World) -> None:
         def run_in_shell(_context: object, _command: str, variables: dict[str, str], _wait_ms: int) -> str:
             node = world.cluster.by_id(variables["NODE_ID"])

@@ -7,6 +7,7 @@ from hashlib import sha256
 import pytest
 
 from tests.admin.decisions import (
+    ANY,
     MEMBERS,
     Row,
     State,
@@ -161,4 +162,34 @@ FORGOTTEN = OBSTACLES["masterauth is not set"]
     ),
 )
 def test_masterauth(row: Row) -> None:
+    row.verify()
+
+
+UNSAVED = "has no configuration file"
+PROTECTED = login({"default": SECRET}, masterauth="secret", requirepass="secret")
+TWO_PASSWORDS = login({"default": f"{SECRET} #{sha256(b'new').hexdigest()}"}, masterauth="secret", requirepass="secret")
+
+
+@table(
+    fails(
+        "requirepass alone", "config set A requirepass new", PROTECTED, says=["D could not sync", "masterauth (pass"]
+    ),
+    fails("first requirepass", "config set A requirepass new", login({"default": OPEN}), says="masterauth is not set"),
+    fails("masterauth alone", "config set A masterauth new", PROTECTED, says="D could not sync from A"),
+    succeeds("both", "config set A requirepass new masterauth new", PROTECTED, sends=ANY, says=UNSAVED),
+    succeeds("second password", "config set A masterauth new", TWO_PASSWORDS, sends=ANY, says=UNSAVED),
+    succeeds("repair", "config set A masterauth secret", login({"default": SECRET}), sends=ANY, says=UNSAVED),
+    fails(
+        "switchover", "switchover D", PROTECTED, on("A", settings={"masterauth": ""}), says="No failover was started"
+    ),
+    fails(
+        "del-node of a replica's master",
+        "del-node A E",
+        PROTECTED,
+        follows("F", "E"),
+        on("F", settings={"masterauth": ""}),
+        says="F cannot sync",
+    ),
+)
+def test_step_that_reopens_a_link_is_refused_if_the_link_could_not_log_in(row: Row) -> None:
     row.verify()

@@ -65,6 +65,15 @@ def listing(path: Path, state: State, host: str = "10.0.0.1", size: int = 0) -> 
     return Listing(Address(host, 7000), str(path), SafetySnapshot(path.name, Reason.FULL_SYNC, state, 1, 1, size))
 
 
+def test_lost_writes_never_advises_deleting_a_file_of_a_backup(source: Server, single: Server, tmp_path: Path) -> None:
+    run(source, [("SET", "key", 1)])
+    file = saved(source, tmp_path / "shard-1.rdb")
+    assert "delete it" not in tool("lost-writes", single.address, file)
+
+    run(single, [("SET", "key", 1)])
+    assert "adds nothing to the current data.\n" in tool("lost-writes", single.address, file)
+
+
 def test_the_printed_commands_bring_back_what_is_missing_or_differs(
     source: Server, single: Server, tmp_path: Path
 ) -> None:

@@ -309,9 +309,9 @@ def test_the_table_has_a_line_for_each_node_or_for_each_shard(watched: Watched) 
     watched.nodes[4].is_link_up = False
     watched.round()
     assert texts(node_table(watched.model.picture, 80, 7))[1:4] == [
-        "■ 10.0.0.1:1     5461    12  1.9 MB        2      0  ok",
-        "└   10.0.0.1:4           12  1.9 MB        1      0  in sync",
-        "■ 10.0.0.1:2     5462    12  1.9 MB        2      0  ok",
+        "■ 10.0.0.1:1    00000000   5461    12  1.9 MB        2      0  ok",
+        "└   10.0.0.1:4  00000000           12  1.9 MB        1      0  in sync",
+        "■ 10.0.0.1:2    00000000   5462    12  1.9 MB        2      0  ok",
     ]
     assert texts(node_table(watched.model.picture, 80, 6))[1:] == [
         "■ 10.0.0.1:1   5461    12  1.9 MB        2      0  ● 4",

@@ -131,6 +131,17 @@ def test_the_delay_gathers_replicas_for_one_stream() -> None:
     assert sent(second) == b"\n" * 2 + fullresync(world, world.replication.state.master_repl_offset)
 
 
+@pytest.mark.parametrize(
+    ("is_cluster", "has_keys", "waits"), [(True, False, False), (True, True, True), (False, False, True)]
+)
+def test_sync_delay_is_skipped_only_by_an_empty_master_in_a_cluster(is_cluster, has_keys, waits, monkeypatch) -> None:
+    world = given_world(delay_s=5)
+    world.settings.cluster_enabled = is_cluster
+    monkeypatch.setattr(type(world.server_view), "has_keys", lambda _view: has_keys)
+    ask(world)
+    assert (world.server_view.child == "") == waits
+
+
 def test_enough_replicas_end_the_delay_early() -> None:
     world = given_world(delay_s=60)
     world.settings.repl_diskless_sync_max_replicas = 2
