@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from cluster.base.compat.table import COMPAT_MODES
-from cluster.store.sessions.records import BACKPORTED_FROM_REDIS_8, BACKPORTED_FROM_REDIS_8_8, flatten, own_records
+from cluster.store.sessions.records import (
+    BACKPORTED_FROM_REDIS_8,
+    BACKPORTED_FROM_REDIS_8_8,
+    flatten,
+    offered_from_redis_8_8,
+    own_records,
+)
 from cluster.store.sessions.registry import Command, load_command_table
 
 
@@ -19,7 +25,7 @@ def added_commands(compat_mode: str) -> set[bytes]:
         if row.name.decode() in BACKPORTED_FROM_REDIS_8:
             return mode.borrows_commands
         if row.name.decode() in BACKPORTED_FROM_REDIS_8_8:
-            return mode.borrows_from_redis_8_8
+            return row.name.decode() in offered_from_redis_8_8(mode.borrows_from_redis_8_8)
         return row.declaration.metadata is not None or any(map(is_deliberate, (row.subcommands or {}).values()))
 
     real = {record[0].lower().encode() for record in flatten(own_records(compat_mode))}

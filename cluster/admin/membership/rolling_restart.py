@@ -41,7 +41,7 @@ from cluster.admin.nodes.node_config import (
 )
 from cluster.admin.nodes.replica_links import replica_pairs, require_no_obstacles, shard_pairs
 from cluster.admin.nodes.versions import hashslot_release, is_hashslot
-from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
+from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_nodes
 from cluster.base.shell_commands import cli_command
 
 _POLL_MS: Final = 250
@@ -65,7 +65,9 @@ class RollingRestart:
         """Restart all nodes, or those that an earlier run has left."""
         console = self.context.console
         self._view = load_view(self.context, contact)
-        self._saved = SavedProgress([node.node_id for node in (*self._view.nodes, *self._view.absent)])
+        self._saved = SavedProgress(
+            row.node_id for row in read_nodes(self._view.contact.link) if not row.is_in_handshake
+        )
         if continues:
             self._progress = self._saved.read()
         elif not self._progress.masters and self._saved.exists():
