@@ -400,6 +400,16 @@ def allowed_cpus() -> set[int]:
     return allowed
 
 
+def set_batch_scheduling(is_on: bool) -> None:
+    """Choose whether the calling thread, and those that it starts, wait for their turn instead of preempting another.
+
+    A policy other than these two, such as a real-time one, stays.
+    """
+    if sys.platform == "linux" and os.sched_getscheduler(0) in (os.SCHED_OTHER, os.SCHED_BATCH):
+        with contextlib.suppress(OSError):  # A sandbox may forbid it.
+            os.sched_setscheduler(0, os.SCHED_BATCH if is_on else os.SCHED_OTHER, os.sched_param(0))
+
+
 def present_cpu() -> int | None:
     """Return the processor on which the calling thread runs, or None if the system does not tell."""
     try:
