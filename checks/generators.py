@@ -15,8 +15,8 @@ import hashlib
 import json
 import re
 import sys
-import time
 from pathlib import Path
+from time import process_time
 from typing import Final
 
 import attrs
@@ -57,11 +57,11 @@ def search(name: str, first_seed: int, limit_s: float, source: str) -> Search:
     progress = recorded if recorded and recorded.source == source else Search(source)
     RECORDS.mkdir(parents=True, exist_ok=True)
     while progress.cpu_s < limit_s:
-        seed, began_s = first_seed + progress.scripts, time.process_time()
+        seed, began_s = first_seed + progress.scripts, process_time()
         if failure := failure_of(script_of(name, seed, options)):
             progress.failures[str(seed)] = failure
         progress.scripts += 1
-        progress.cpu_s += time.process_time() - began_s
+        progress.cpu_s += process_time() - began_s
         path.with_suffix(".new").write_text(json.dumps(attrs.asdict(progress)))
         path.with_suffix(".new").replace(path)
     return progress

@@ -15,7 +15,7 @@ COMMON: Final = "set repl-timeout 7; set repl-ping-replica-period 3"
 _ORDINARY: Final = "cluster shards ordinary votes"
 
 SHAPES: Final = {
-    "three-shards": Setup("cluster 2 2 2", f"{_ORDINARY} two-ordinary"),
+    "three-shards": Setup("cluster 2 2 2", f"{_ORDINARY} two-ordinary", weight=4),
     "lone-third": Setup("cluster 2 2 1", f"{_ORDINARY} two-ordinary", weight=3),
     "two-replicas": Setup("cluster 3 1 1", f"{_ORDINARY} two-ordinary siblings"),
     "two-shards": Setup("cluster 2 2|1", "cluster shards ordinary two-ordinary", weight=4),
@@ -62,7 +62,7 @@ OPTIONS: Final = {
     "plain-rewrites": Setup("set aof-use-rdb-preamble no", needs="aof"),
     "mixed-files": Setup(
         "",
-        needs="!durable snapshots|no-files",
+        needs="!durable snapshots|no-files !rare-snapshots|!default-failovers",
         weight=2,
         then="name masters|replicas|any-node =savers; set savers appendonly yes; send savers CONFIG SET appendonly yes;"
         "until savers no-child; wait 100",
@@ -80,9 +80,11 @@ OPTIONS: Final = {
         "set cluster-node-timeout 3000; set cluster-silence-timeout 500", needs="votes", weight=0.5
     ),
     "no-crash-timeout": Setup("set cluster-crash-timeout 0|-1|-1", needs="cluster", weight=0.6),
-    "default-failovers": Setup("set failover-behavior default", needs="cluster !listed", weight=2),
+    "default-failovers": Setup("set failover-behavior default", weight=0),
     # Durable shards and cluster-members refuse this value.
-    "redis-failovers": Setup("set failover-behavior redis", needs="cluster|sentinels !durable !listed"),
+    "redis-failovers": Setup(
+        "set failover-behavior redis", needs="cluster|sentinels !durable !listed !default-failovers"
+    ),
     "token": Setup("set cluster-token secret-0123456789", needs="cluster", weight=0.3),
     "password": Setup("edit-password", needs="cluster !token"),
     "plain-port": Setup("set cluster-plain-port 6380; buffers 8192", "small-buffers", "cluster !shards", weight=2),
