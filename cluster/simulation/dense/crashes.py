@@ -23,19 +23,23 @@ _LAGS: Final = (
     "reset-links m bus|data",
     "slow-down 20|40",
 )
-_OUTAGES: Final = (
+_ENDS: Final = (
     "kill m",
     "kill m",
     "kill m; wait 5..450; remove-address m",
     "crash-later m 0..12 process",
     "terminate m",
     "cut-power m",
+)
+_ISOLATIONS: Final = (
+    "partition|mute|freeze m",
     "partition|mute|freeze m",
     "end-proxy m",
     "end-proxy m; wait 0..300; remove-address m",
     "reject m both|inbound|drop; reset-links m every 50|100",
     "cut m any-master any-node both|outbound|inbound",
 )
+_FAILOVER: Final = "until r master 3500"
 _RETURNS: Final = (
     "repair-network; cut m r; thaw m; start m",
     "repair-network; cut m any-master; thaw m; start m",
@@ -46,17 +50,25 @@ _RETURNS: Final = (
 
 def crashes(dice: Dice) -> Iterator[str]:
     yield dice.settings(dice.one(*("hashslot",) * 7, "redis"))
-    yield f"{dice.one(*_TIMEOUTS)}; set cluster-blacklist-ttl 8"
+    yield f"{dice.one(*_TIMEOUTS)}; set cluster-blacklist-ttl 12"
     yield dice.maybe(0.3, "buffers 512", "load-time 100", "set cluster-crash-timeout 200")
     yield dice.one("cluster 2 1 1", "cluster 2 1 1", "cluster 2 1 1", "cluster 3 1 1")
     yield dice.replica_quorum("shard0")
     yield f"{dice.clients()}; call-operator"
     for _ in range(2):
         yield f"name master0 =m; name replica0 =r; {WRITES}"
-        yield (forget := dice.maybe(0.2, "send m CLUSTER FORGET id:r"))
-        yield dice.maybe(0.5, *(f"{lag}; {WRITES}" for lag in _LAGS))
-        yield dice.one(*_OUTAGES)
-        yield dice.one("wait 0..700", "until r master 3500", "until r master 3500; burst 300 150; wait 300")
-        yield dice.maybe(0.6, *(f"{each}; burst 2000 500; wait 300|2000" for each in _RETURNS))
-        yield "end-faults; introduce nodes" * bool(forget)
+        yield from _forgotten_replica(dice) if dice.random() < 0.2 else _outage(dice)
         yield "heal"
+
+
+def _outage(dice: Dice) -> Iterator[str]:
+    yield dice.maybe(0.5, *(f"{lag}; {WRITES}" for lag in _LAGS))
+    yield dice.one(*_ENDS, *_ISOLATIONS)
+    yield dice.one("wait 0..700", _FAILOVER, f"{_FAILOVER}; burst 300 150; wait 300")
+    yield dice.maybe(0.6, *(f"{each}; burst 2000 500; wait 300|2000" for each in _RETURNS))
+
+
+def _forgotten_replica(dice: Dice) -> Iterator[str]:
+    """Let the others elect a replica that its master alone has forgotten. The ban outlasts the master's return."""
+    yield f"send m CLUSTER FORGET id:r; wait 0|300; {dice.one(*_ISOLATIONS)}; {_FAILOVER}; burst 600 300; wait 600"
+    yield f"repair-network; cut m m|node1|node2; thaw m; wait 3500; {WRITES}; end-faults; introduce nodes"

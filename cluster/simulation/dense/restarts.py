@@ -32,6 +32,11 @@ _DISK_FAULTS: Final = (
     "fill-disk m 0|30|300",
     "slow-disk m 10|100",
 )
+_ENABLE_AOF: Final = (
+    "send m CONFIG SET appendonly yes; until m no-child 200; repair-disk m; send m CONFIG SET appendonly yes;"
+    "until m no-child 200; set m appendonly yes"
+)
+"""The second attempt follows one that the disk may have failed."""
 _REPLICA_FAULTS: Final = (
     "cut m r",
     "lock-out r",
@@ -66,9 +71,8 @@ def restarts(dice: Dice) -> Iterator[str]:
     for _ in range(3):
         yield f"name master0 =m; name replica-of-m =r; {WRITES}"
         yield "copy-folder m" * ("put-back" in (lost_files := dice.maybe(0.15, *_LOST_FILES)))
-        yield dice.maybe(0.1, f"send m CONFIG SET appendonly yes; set m appendonly yes; {WRITES}")
         yield dice.maybe(0.6, *_DISK_FAULTS)
-        yield dice.maybe(0.6, f"{dice.save('m')}; until m child-end|no-child|no-child 200")
+        yield dice.maybe(0.6, *(f"{dice.save('m')}; until m child-end|no-child|no-child 200",) * 6, _ENABLE_AOF)
         yield (replica_fault := dice.maybe(0.35, *_REPLICA_FAULTS))
         yield dice.one("wait 0..5", WRITES, WRITES, f"wait 100..250; {WRITES}", f"wait 1000; {WRITES}")
         yield dice.one(*_ENDS)
