@@ -278,6 +278,19 @@ def test_atomic_migration_target_reports_failure_if_it_loses_a_slot_right_after_
     assert (bench.owners.own, bench.sent[-1]) == (0, wire.UNKNOWN)
 
 
+def test_atomic_migration_target_denies_a_finished_import_whose_keys_a_claim_has_cost_it() -> None:
+    """The source still has its copy if the first DONE was lost. A second one would make it delete that too."""
+    bench = target(wire.PAUSED, wire.FAILOVER_GRANTED)
+    assert bench.phase is Phase.SUCCESS
+    bench.owners.own = 0
+
+    bench.engine.slots_lost(SLOTS)
+    bench.run()
+    bench.greet(resumes=True)
+
+    assert (bench.phase, bench.sent[-1]) == (Phase.FAILED, wire.UNKNOWN)
+
+
 def test_promoted_replica_claims_slots_whose_successful_import_it_applies_after_its_promotion() -> None:
     bench = Harness(0, Phase.COMPLETE)
     bench.engine.follow(bench.engine.ledger.open[NAME]._replace(phase=Phase.SUCCESS))

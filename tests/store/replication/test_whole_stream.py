@@ -84,6 +84,18 @@ def test_lagging_replica_gets_the_reset_back_before_the_rest_of_a_command_is_sen
     assert replica.ends_in_order is False
 
 
+def test_proof_of_a_whole_stream_ends_when_a_full_sync_drops_the_data(client: HarnessClient) -> None:
+    """The link of that sync has never been up, so the run id of the proof is still recorded."""
+    stream = client.session.server.replication
+    stream.state.whole_stream_run_id = 7
+    stream.state.has_complete_data = stream.state.has_synchronised = True
+    assert stream.state.has_whole_stream
+
+    stream.engine.role.attach_to_new_history()
+
+    assert not stream.state.has_whole_stream
+
+
 @pytest.mark.ci
 @pytest.mark.linux
 def test_stalled_replica_of_a_killed_master_has_no_proof_of_a_whole_stream() -> None:
