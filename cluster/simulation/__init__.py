@@ -5,8 +5,8 @@ docs/contributing/simulator.md.
 
 - Running: ``world`` holds one simulation, ``script`` runs a scenario script in it, ``convergence`` decides whether the
   cluster has recovered, ``shrinking`` minimises a failing script, and ``__main__`` is the command line.
-- Scripts: ``steps/`` and ``operator/`` implement the steps. ``generator`` builds random scripts from ``tables/``.
-  ``scripts/`` has fixed ones, which ``scenario`` and ``scenarios`` make available by name.
+- Scripts: ``steps/`` and ``operator/`` implement the steps. ``generator`` builds random scripts from ``tables/``,
+  and ``dense/`` those about one mechanism. ``scripts/`` has fixed ones. ``scenario`` and ``scenarios`` name them all.
 - Environment: ``system/`` is the simulated operating system, ``machines/`` runs the programs on it, and ``clients/``
   generates load.
 - Results: ``checkers/`` checks invariants, and ``recording/`` produces the HTML trace viewer.
