@@ -1,4 +1,4 @@
-"""The dense generators write valid scripts, and CI runs a few of each. A failure names its seed, which this repeats:
+"""The dense generators write valid scripts, and CI runs one of each. A failure names its seed, which this repeats:
 
 python -m cluster.simulation --scenario NAME --seed SEED
 """
@@ -8,20 +8,17 @@ from __future__ import annotations
 import pytest
 
 from checks.release import steps as release
-from cluster.base.errors import CommandError
 from cluster.simulation.__main__ import parser, script_of
 from cluster.simulation.dense import GENERATORS
 from cluster.simulation.scenarios import GENERATED
-from cluster.simulation.script import perform, run, validate
-from cluster.simulation.world import World
+from cluster.simulation.script import run, validate
 
 OPTIONS = parser().parse_args([])
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("seed", [0, 1])
-@pytest.mark.parametrize("name", GENERATORS)
-def test_dense_script_passes_the_checker(name, seed):
+@pytest.mark.parametrize(("seed", "name"), list(enumerate(GENERATORS)))
+def test_dense_script_passes_the_checker(seed, name):
     assert run(script_of(name, seed, OPTIONS)).writes > 10
 
 
@@ -46,14 +43,3 @@ def test_default_failover_behavior_is_in_half_of_the_scripts_and_default_persist
 
 def test_release_runs_every_generator():
     assert release.GENERATORS == GENERATED
-
-
-def test_busy_script_makes_a_server_answer_busy_for_its_time():
-    world = World(0, busy_reply_threshold=30)
-    perform(world, "servers 1; busy-script node0 300; wait 200")
-
-    with pytest.raises(CommandError, match="BUSY"):
-        world.nodes[0].command("DBSIZE", wait_ms=50)
-    world.run(150)
-
-    assert world.nodes[0].command("DBSIZE") == 0

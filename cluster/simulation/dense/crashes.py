@@ -39,7 +39,7 @@ _ISOLATIONS: Final = (
     "reject m both|inbound|drop; reset-links m every 50|100",
     "cut m any-master any-node both|outbound|inbound",
 )
-_FAILOVER: Final = "until r master 3500"
+_FAILOVER: Final = "await-recovery; until r master 1000"
 _RETURNS: Final = (
     "repair-network; cut m r; thaw m; start m",
     "repair-network; cut m any-master; thaw m; start m",

@@ -13,8 +13,10 @@ from cluster.simulation.tables.setups import COMMON, DEFAULT_FILES, FILES, defau
 WRITES: Final = "burst 60 20; wait 15..60"
 """A few writes of each client, some of which are in flight at the next step."""
 CRASH: Final = "kill|kill|cut-power|lose-unsynced"
+DISKS: Final = ("strict-disk nodes", "strict-disk nodes; unordered-disk nodes", "page-size nodes 16|256")
+"""The file systems that lose more at a power cut than the usual one."""
 _OTHER_FILES: Final = ("aof-everysec", "aof-everysec", "aof-always", "aof-unsynced", "snapshots", "no-files")
-_OTHER_CLIENTS: Final = ("", "", "", "strings", "pairs", "queue", "wait")
+_OTHER_CLIENTS: Final = ("", "", "", "two-writers", "two-writers", "strings", "pairs", "queue", "wait")
 
 
 class Dice(Random):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.simulation.dense.dice import CRASH, WRITES, Dice
+from cluster.simulation.dense.dice import CRASH, DISKS, WRITES, Dice
 
 _POWER_CUT: Final = "cut-power|lose-unsynced"
 _LAGS: Final = ("cut m s", "freeze s", "hold-back m stream 20..200", f"{CRASH} s", "slow-disk r|s 10|60")
@@ -34,7 +34,7 @@ def durable(dice: Dice) -> Iterator[str]:
     yield dice.settings()
     yield dice.maybe(0.3, "load-time 50", "child-time 100", "set repl-diskless-load swapdb")
     yield (shape := dice.one(*("cluster 3:yes",) * 7, "cluster 3:on-request", "cluster 5:yes"))
-    yield dice.maybe(0.3, "strict-disk nodes", "page-size nodes 16|256")
+    yield dice.maybe(0.6, *DISKS)
     yield dice.replica_quorum("nodes")
     yield dice.clients() + " client-durable" * ("on-request" in shape)
     yield "call-operator"
@@ -49,5 +49,5 @@ def durable(dice: Dice) -> Iterator[str]:
             yield dice.maybe(0.4, *(f"{lag}; {WRITES}" for lag in _LAGS))
             yield dice.one(*_OUTAGES)
         # One member may return late, so that the other two must decide alone.
-        yield dice.maybe(0.6, "repair-disk nodes; start-others m|m|r|s; burst 900 150; wait 300..1200")
+        yield dice.maybe(0.6, "repair-disk nodes; start-others m|m|r|s; await-recovery; burst 200 50; wait 200")
         yield "heal"

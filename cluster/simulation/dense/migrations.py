@@ -17,7 +17,7 @@ _FAULTS: Final = (
     "crash-later m 0..12 power|process",
     "terminate m; until m exit; start m",
     "send r CLUSTER FAILOVER",
-    f"hold-back m stream 900; wait 0..50; {CRASH} m; until r master 2500",
+    f"hold-back m stream 900; wait 0..50; {CRASH} m; await-recovery",
     "partition|freeze m; wait 100..1500",
     "cut source target; wait 100..1500",
     "reset-moves m",

@@ -40,7 +40,7 @@ def _one_disk(dice: Dice) -> Iterator[str]:
     yield dice.maybe(0.5, f"cut m r; {WRITES}", f"{CRASH}|freeze second; {WRITES}")
     yield f"{dice.one(f'{CRASH} first', 'new-address first 0|500')}; erase first; wait 0|300; start first"
     yield dice.maybe(0.6, *_SECOND_FAULTS, f"wait 0..400; {CRASH} first|second")
-    yield "burst 1500 300; wait 0..400|0..1500"
+    yield f"wait 0..400; {dice.maybe(0.5, 'await-recovery')}; {WRITES}"
 
 
 def _whole_shard(dice: Dice) -> Iterator[str]:

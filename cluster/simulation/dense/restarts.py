@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.simulation.dense.dice import CRASH, WRITES, Dice
+from cluster.simulation.dense.dice import CRASH, DISKS, WRITES, Dice
 
 _SHAPES: Final = (
     *("servers 2",) * 6,
@@ -41,7 +41,8 @@ _REPLICA_FAULTS: Final = (
     "cut m r",
     "lock-out r",
     "freeze r",
-    "busy-script r 200|700|2500",
+    "busy-script r 200|700|2500; wait 0|60",
+    "busy-script r 200|700|2500; wait 0|60",
     f"{CRASH}|stop r",
     f"{CRASH}|stop r; start r; until r ready|in-sync",
     "new-history m; until r received|loading|in-sync 1200",
@@ -65,7 +66,7 @@ def restarts(dice: Dice) -> Iterator[str]:
     yield dice.settings(dice.one("hashslot", "hashslot", "hashslot", "redis"))
     yield dice.maybe(0.4, *_OPTIONS)
     yield dice.one(*_SHAPES)
-    yield dice.maybe(0.3, "strict-disk nodes", "page-size nodes 16|256")
+    yield dice.maybe(0.6, *DISKS)
     yield dice.replica_quorum("shard0")
     yield dice.clients()
     for _ in range(3):
@@ -80,5 +81,6 @@ def restarts(dice: Dice) -> Iterator[str]:
         yield lost_files
         yield "wait 0..20|0..20|0..700; start m"
         yield dice.maybe(0.3, *_SECOND_FAULTS)
+        yield dice.maybe(0.3, f"await-recovery; {WRITES}")
         yield "let-in r" * replica_fault.startswith("lock-out")
         yield "heal"

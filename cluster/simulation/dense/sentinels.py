@@ -50,6 +50,6 @@ def sentinels(dice: Dice) -> Iterator[str]:
         yield dice.maybe(0.3, f"{dice.save('m|nodes')}; {WRITES}")
         yield dice.maybe(0.5, *(f"{lag}; {WRITES}" for lag in _LAGS))
         yield f"burst 400 60; {dice.one(*_OUTAGES)}"
-        yield dice.one("wait 0..1200", "until r master 2500; wait 0..100")
+        yield dice.one("wait 0..1200", "await-recovery; until r master 1000; wait 0..100")
         yield dice.maybe(0.6, *_SECOND_FAULTS)
         yield "burst 1000 200; wait 100..1000; heal"

@@ -74,6 +74,8 @@ STEPS: Final[Steps] = {
     "slow-disk": for_each(lambda node, sync_ms: setattr(node.disk, "sync_ms", sync_ms)),
     # Let a rename reach the disk before the content of its file, as XFS does.
     "strict-disk": for_each(lambda node: setattr(node.disk, "flushes_at_rename", False)),
+    # Let a sync of a directory leave the changes of other directories unsynced.
+    "unordered-disk": for_each(lambda node: setattr(node.disk, "orders_directories", False)),
     # Let a failed sync lose pages of this size. Small ones leave holes in small files too.
     "page-size": for_each(lambda node, size_bytes: setattr(node.disk, "page_bytes", size_bytes)),
     "fail-call": for_each(fail_call),

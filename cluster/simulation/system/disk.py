@@ -2,7 +2,8 @@
 
 After a power failure, a file has its synced content plus any prefix of what was appended later. As in a journaling file
 system, a prefix of the unsynced directory changes survives too. A file that is renamed over another is flushed first,
-as in ext4 and btrfs, unless ``flushes_at_rename`` is off.
+as in ext4 and btrfs, unless ``flushes_at_rename`` is off. A sync of a directory also commits the earlier changes of all
+other directories, unless ``orders_directories`` is off.
 
 As in Linux, a failed fsync marks the dirty pages clean: readers still see them, and the next fsync succeeds without
 writing them. After a power failure they have their old content or zeros, unless they were dirtied again. A failed fsync
@@ -71,6 +72,8 @@ class Disk:
         """True while every change and every sync fails with EIO."""
         self.flushes_at_rename = True
         """False for a file system such as XFS, where a rename can reach the disk before the content does."""
+        self.orders_directories = True
+        """False for a file system that promises no more than POSIX: a sync commits only that directory's changes."""
         self.page_bytes = 4096
         """The size of a page, fixed from the first failed sync on. Small pages give holes in small files too."""
         self.free_bytes: int | None = None
@@ -175,7 +178,11 @@ class Disk:
     def sync(self, inode: Inode) -> None:
         inode.synced_data = self.written_back(inode)
         places = [place for place, changes in enumerate(self._journal) if any(one[0] is inode for one in changes)]
-        self._commit(places[-1] + 1 if places else 0)
+        if self.orders_directories:
+            self._commit(places[-1] + 1 if places else 0)
+        else:
+            self._journal.sort(key=lambda changes: not any(one[0] is inode for one in changes))
+            self._commit(len(places))
 
     def fail_sync(self, inode: Inode) -> None:
         """Mark the changed pages of a file as clean, without writing them."""
