@@ -70,5 +70,6 @@ def _outage(dice: Dice) -> Iterator[str]:
 
 def _forgotten_replica(dice: Dice) -> Iterator[str]:
     """Let the others elect a replica that its master alone has forgotten. The ban outlasts the master's return."""
-    yield f"send m CLUSTER FORGET id:r; wait 0|300; {dice.one(*_ISOLATIONS)}; {_FAILOVER}; burst 600 300; wait 600"
+    yield f"send m CLUSTER FORGET id:r; wait 0|300; {dice.one(*_ISOLATIONS)}"
+    yield "until r master 3500; burst 600 300; wait 600"  # In the newer compatibility modes, all nodes may forget it.
     yield f"repair-network; cut m m|node1|node2; thaw m; wait 3500; {WRITES}; end-faults; introduce nodes"
