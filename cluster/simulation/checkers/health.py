@@ -142,4 +142,7 @@ def _works(machine: Node) -> bool:
     is_closed = any(ip == machine.ip for ip, _port in world.network.closed_ports)
     is_locked_out = settings.masterauth and not settings.requirepass
     has_bad_disk = machine.has_bad_disk or machine.disk.sync_ms >= NOTICEABLE_MS
-    return not (is_stalled or is_closed or is_locked_out or has_bad_disk)
+    # A member of a durable shard that has lost its files counts as failed until it has resynchronised.
+    has_lost_files = machine.is_durable and machine in world.checker.operator_acts.changed_files
+    awaits_data = has_lost_files and not (machine.leads or machine.replication.state.link_up)
+    return not (is_stalled or is_closed or is_locked_out or has_bad_disk or awaits_data)
