@@ -25,7 +25,7 @@ from cluster.base.machine import MACHINE
 from cluster.node.persistence.aof_commands import LoggedCommands, Refused
 from cluster.store.persistence import rdb_reader
 from cluster.store.persistence.aof_manifest import AofFile, FileKind
-from cluster.store.persistence.aof_reader import AofReader, BadFormat, EndOfFile
+from cluster.store.persistence.aof_reader import AofReader, BadFormat, EndOfFile, end_of_data
 from cluster.store.persistence.rdb_format import MAGIC, VALKEY_MAGIC
 from cluster.store.persistence.rdb_reader import RdbParser
 from cluster.store.persistence.snapshot import SAVED_POSITION_FIELD
@@ -37,7 +37,6 @@ if TYPE_CHECKING:
 SLICE_S = 0.004
 COMMANDS_AT_ONCE = 64
 """The number of commands after which the loader checks the clock."""
-_ZEROS_AT_ONCE = 1 << 16
 
 
 class LoadResult(enum.Enum):
@@ -128,7 +127,7 @@ class AofLoader:
                 size = MACHINE.files.fstat(file.fileno()).st_size
                 if not size:
                     return LoadResult.EMPTY
-                yield from self._content(file, size, _end_of_data(file, size) if is_last else size, name)
+                yield from self._content(file, size, end_of_data(file, size) if is_last else size, name)
             return self._end_early(name, path) if self._logged.is_inside_transaction() else LoadResult.OK
         except FileNotFoundError as failure:
             log.warning(f"The append log file {name} doesn't exist: {failure.strerror}")
@@ -201,6 +200,8 @@ class AofLoader:
             )
         if end < size:
             raise EndOfFile(end)
+        if reader.torn_annotation_at is not None:  # No command is lost, so aof-load-truncated does not apply.
+            MACHINE.files.truncate(self._directory.path(name), reader.torn_annotation_at)
 
     def _parser(self, size: int, name: str) -> RdbParser:
         server = self._server
@@ -238,18 +239,3 @@ class AofLoader:
             "'aof-load-truncated' configuration option to yes and restart the server."
         )
         return LoadResult.FAILED
-
-
-def _end_of_data(file: BinaryIO, size: int) -> int:
-    """Return the size of a file without the zero bytes at its end, in which no command ends. Rewinds the file."""
-    end, block = size, b""
-    while end and not block:
-        start = max(end - _ZEROS_AT_ONCE, 0)
-        file.seek(start)
-        block = b""
-        while len(block) < end - start and (part := file.read(end - start - len(block))):  # A read can be short.
-            block += part
-        block = block.rstrip(b"\0")
-        end = start + len(block)
-    file.seek(0)
-    return end

@@ -156,15 +156,6 @@ WAIVERS: Final = {
 }
 
 
-def _is_aof_after_crash(case: Breach) -> bool:
-    node = case.node
-    return node in case.checker.promises.restarted and node.server.aof_adapter.has_loaded_aof
-
-
-EXPECTED_BUGS: Final = {"AOF master without a refill": Waiver(Promise.BEST_COPY, "", _is_aof_after_crash)}
-"""The open bugs of docs/reference/known-issues.md that would otherwise fail most seeds."""
-
-
 class Drop(NamedTuple):
     """Acknowledged writes that a process has dropped, and that no file is known to have."""
 
@@ -192,7 +183,7 @@ class Promises(Rule):
 
     def _waiver_of(self, promise: Promise, slot: int, node: Node, holder: Node) -> str | None:
         case = Breach(self.world.checker, promise, slot, node, holder)
-        rows = (WAIVERS | EXPECTED_BUGS).items()
+        rows = WAIVERS.items()
         return next((name for name, row in rows if promise in row.promises and row.applies(case)), None)
 
     def _breach(self, promise: Promise, slot: int, node: Node, text: str, holder: Node | None = None) -> None:

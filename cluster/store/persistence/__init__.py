@@ -3,7 +3,7 @@
 * Snapshots: snapshot.py (start here), saver.py, child.py, snapshot_head.py; slot_snapshot.py and
   slot_parts.py for slot migration.
 * AOF: aof.py (start here), aof_adapter.py, aof_directory.py, aof_manifest.py, aof_reader.py, aof_rewrite.py,
-  aof_base_writer.py.
+  aof_base_writer.py. Its position in the replication stream: aof_marks.py, aof_position.py.
 * Reading RDB: rdb_reader.py, rdb_cursor.py, rdb_entries.py, rdb_values.py, value_reader.py, damaged_values.py,
   rdb_imports.py.
 * Writing RDB: rdb_writer.py, rdb_layouts.py, collection_types.py.

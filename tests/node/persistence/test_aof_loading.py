@@ -130,6 +130,18 @@ def test_a_truncated_file(loader: ServerHarness, cut: int, truncated: bool) -> N
         assert left == WHOLE[:cut]
 
 
+@pytest.mark.parametrize("kept_bytes", range(1, ENDS[0]))
+def test_torn_timestamp_is_cut_off_and_one_with_a_command_behind_it_loads(
+    loader: ServerHarness, kept_bytes: int
+) -> None:
+    first, torn = encode("SET", "a", "1"), WHOLE[:kept_bytes]
+    assert load(loader, first + torn, truncated=False) == (LoadResult.OK, first)
+
+    appended = first + torn + encode("SELECT", 0) + encode("SET", "b", "2")  # As Hashslot 0.9 leaves it.
+    assert load(loader, appended, truncated=False) == (LoadResult.OK, appended)
+    assert len(loader.server.keyspace.databases[0]) == 2
+
+
 @pytest.mark.parametrize("zeros", [1, 70_000])
 @pytest.mark.parametrize("into_command", [0, 2, len(encode(*COMMANDS[3])) - 3])
 def test_aof_that_ends_in_zeros_counts_as_truncated_and_no_value_gets_them(

@@ -4,7 +4,7 @@ A start examines the files once, and describes them in one immutable value (clus
 docs/how-it-works/master-restart.md has the rules that use it.
 
 * Which files were loaded: own_files.py (start here), file_digests.py.
-* Who has newer data: history_tracker.py, and aof_checkpoints.py for a truncated append-only file.
+* Who has newer data: history_tracker.py, and old_aof_record.py for an append-only file of Hashslot 0.9.
 * Whom a starting master asks for newer data: known_replicas.py.
 * Data that a node must keep: discarded_files.py, ignored_files.py.
 * Snapshots of a node without persistence: shutdown_snapshot.py.

@@ -1,63 +1,31 @@
 """Tracks the replication history of this node's data set (store/replication/history.py), and persists it.
 
-A snapshot has its replication history in an auxiliary field. Those of other servers have only a replication ID and
-offset.
-
-The append-only file stays as Redis writes it. The sidecar record ``<appendfilename>.origin`` beside
-it names the replication history of the file at some size. The cron renews the record, and a shutdown leaves an exact
-one. After a crash, the file's further bytes tell about how much further the stream has gone. If the file is shorter
-than recorded, the checkpoints in the record's second line give bounds (aof_checkpoints.py).
-
-    <CRC-32> <fingerprint of the base> <size of all files> <replication history>
-    <CRC-32 of both lines> <size>:<unstreamed bytes>:<offset>:<offset of the last write> ...
-
-The record is fsynced only when it is created, and after a rewrite or a truncation, which void the former one. If it is
-missing, damaged or of other files, the replication history is empty.
+A snapshot has it in an auxiliary field, and the append-only file in its marks (store/persistence/aof_marks.py). Both
+also name the master from which a replica's data has come.
 """
 
 from __future__ import annotations
 
 import contextlib
 import hashlib
-import os
-import zlib
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Final
+from functools import cached_property
+from typing import TYPE_CHECKING
 
-from cluster.base.files.atomic_files import sync_directory
-from cluster.base.machine import MACHINE
 from cluster.gossip.nodes import ClusterHealth
-from cluster.node.data_set.records.aof_checkpoints import (
-    Checkpoint,
-    add_checkpoint,
-    bounds_after_loss,
-    parse_checkpoints,
-)
-from cluster.node.data_set.records.file_digests import aof_paths, aof_sidecar_base
-from cluster.store.persistence.aof_adapter import AofState
-from cluster.store.persistence.snapshot import HISTORY_FIELD
-from cluster.store.recovery import sidecars
-from cluster.store.replication.history import (
-    SLACK_BYTES,
-    STREAM_BYTES_PER_FILE_BYTE,
-    ReplicationHistory,
-    Span,
-    parse_history,
-    with_ancestor,
-)
+from cluster.node.data_set.records import old_aof_record
+from cluster.node.data_set.records.file_digests import aof_paths
+from cluster.store.persistence.aof_marks import Position
+from cluster.store.persistence.aof_position import base_fingerprint, position_of_snapshot, read_position
+from cluster.store.replication.history import ReplicationHistory, Span, with_ancestor
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-_CHECKSUM_BYTES: Final = 8
-
 
 def history_of_snapshot(aux: Mapping[bytes, bytes]) -> ReplicationHistory:
     """Return the replication history that the auxiliary fields of a snapshot name."""
-    if HISTORY_FIELD in aux:
-        return parse_history(aux[HISTORY_FIELD].decode("latin-1"))
-    replid, offset = (aux.get(name, b"").decode("latin-1") for name in (b"repl-id", b"repl-offset"))
-    return parse_history(f"{replid}:{offset}:{offset} {replid}:{offset}:{offset}")
+    return position_of_snapshot(aux).history
 
 
 class HistoryTracker:
@@ -69,13 +37,7 @@ class HistoryTracker:
         self._branch: Span | None = None
         self._synced_position: Span | None = None
         self._synced_version: tuple[int, int] | None = None
-        self._lacks_record = False
-        self._recorded: tuple[object, ...] = ()
-        self._base: tuple[str, str] = ("", "")
-        """The name of the base of the append-only file, and its fingerprint."""
-        self._checkpoints: list[Checkpoint] = []
-        self._checkpoints_of = ("", 0)
-        """The replication id and the data set to which the checkpoints belong."""
+        self._lacks_record = self._has_replicated = False
 
     @property
     def version(self) -> tuple[int, int]:
@@ -139,13 +101,15 @@ class HistoryTracker:
         """
         stream = self._stream
         self._branch = position or Span.exactly(stream.replid, stream.master_repl_offset)
-        self._loaded_version, self._synced_version, self._recorded = self.version, None, ()
+        self._loaded_version, self._synced_version = self.version, None
+        self._server.aof.marks.invalidate()
         stream.ancestors = with_ancestor(self._branch, stream.ancestors)
         return self._branch
 
     def leave_branch(self) -> None:
         """Return to the position of the files, because this node becomes a replica. It has no write to lose."""
-        self._branch, self._recorded = None, ()
+        self._branch = None
+        self._server.aof.marks.invalidate()
 
     @property
     def is_replica_without_record(self) -> bool:
@@ -164,17 +128,18 @@ class HistoryTracker:
 
     def snapshot_loaded(self, aux: Mapping[bytes, bytes]) -> None:
         """Take the replication history of the snapshot that the start has loaded."""
-        self._start_from(history_of_snapshot(aux))
+        self._start_from(position_of_snapshot(aux))
 
     def aof_loaded(self) -> None:
         """Take the replication history of the append-only file that the start has loaded."""
-        repl_history = self.read_record(renews=True)
-        self._lacks_record = not repl_history.ancestors and self._server.loader.is_replica()
-        self._start_from(repl_history)
+        position = self.position_of_aof
+        self._lacks_record = not position.history.ancestors and self._server.loader.is_replica()
+        self._start_from(position)
 
-    def _start_from(self, repl_history: ReplicationHistory) -> None:
-        self.loaded, self._loaded_version = repl_history, self.version
-        self._stream.ancestors = repl_history.ancestors
+    def _start_from(self, position: Position) -> None:
+        self.loaded, self._loaded_version = position.history, self.version
+        self._stream.ancestors = position.history.ancestors
+        self._stream.data_source = position.data_source if self._server.loader.is_replica() else ""
 
     def synced(self, position: Span | None, ancestors: tuple[Span, ...]) -> None:
         """Take the replication history of a full sync's snapshot. Its position holds until the next write.
@@ -189,95 +154,40 @@ class HistoryTracker:
         """Forget the replication history, because the node erases the data set and takes no other in its place."""
         self._loaded_version = self._synced_version = None
         self._stream.ancestors = ()
+        self._server.aof.marks.invalidate()
 
-    # The record beside the append-only file -----------------------------------------------------------------
+    # The append-only file -----------------------------------------------------------------------------------
 
-    def record(self, *, fsync: bool = False) -> None:
-        """Renew the record if the append-only file has the whole data set. A failure costs only evidence."""
-        aof, stream = self._server.aof, self._stream
-        is_in_a_command = self._server.loader.is_loading or self._server.scripting.is_busy
-        if aof.state is not AofState.ON or aof.buffer_bytes or is_in_a_command:
-            return
-        if self._server.replication.feed.backlog is None and not stream.ancestors:
-            return
-        # The heartbeats of a durable shard move the offset all the time, but its members all know the last write.
-        offset = stream.last_write.offset if stream.rules.is_durable else stream.master_repl_offset
-        fingerprint = (aof.directory.manifest.base, aof.current_size, stream.replid, offset)
-        if fingerprint == self._recorded or not (repl_history := str(self.present())):
-            return
-        self._add_checkpoint()
-        with contextlib.suppress(OSError):
-            words = self._base_fingerprint(), self._aof_bytes(), repl_history
-            checkpoints = " ".join(map(str, self._checkpoints))
-            path = aof_sidecar_base(self._server)
-            is_new = not MACHINE.files.exists(path + sidecars.ORIGIN.suffix)
-            if sidecars.ORIGIN.write(path, words, appendix=checkpoints, fsync=fsync or is_new):
-                self._recorded = fingerprint
-                if is_new:  # Without the record, a master would not refill after a power cut.
-                    sync_directory(os.path.dirname(path))
+    @cached_property
+    def position_of_aof(self) -> Position:
+        """What the append-only file has said at the start. It is read once."""
+        server = self._server
+        with contextlib.suppress(OSError):  # The load reports it.
+            position = server.aof.marks.ending = read_position(
+                aof_paths(server), base_fingerprint(server.aof.directory)
+            )
+            return position if position.history.ancestors else Position(old_aof_record.read(server))
+        return Position()
 
-    def _add_checkpoint(self) -> None:
-        aof, stream = self._server.aof, self._stream
-        is_counted = self._server.replication.feed.backlog is not None and not stream.rules.is_durable
-        if not is_counted or self._checkpoints_of != (stream.replid, stream.data_set_number):
-            self._checkpoints, self._checkpoints_of = [], (stream.replid, stream.data_set_number)
-        if is_counted:
-            offsets = stream.master_repl_offset, stream.last_write.offset
-            add_checkpoint(self._checkpoints, Checkpoint(aof.fed_bytes, aof.unstreamed_bytes, *offsets))
+    def for_heading(self) -> tuple[ReplicationHistory, bool]:
+        """Return the history for the file, and whether its position is that of a load or a sync, which expiry keeps.
 
-    def read_record(self, *, renews: bool) -> ReplicationHistory:
-        """Return the replication history of the file. ``renews``: replace a record that names more than it has."""
-        path = aof_sidecar_base(self._server)
-        try:
-            base, size, *words = sidecars.ORIGIN.read(path)
-            if base != self._base_fingerprint():
-                return ReplicationHistory()
-            recorded, grown_bytes = parse_history(" ".join(words)), self._aof_bytes() - int(size)
-            if not grown_bytes or not recorded.ancestors:
-                return recorded
-            if grown_bytes > 0:
-                return _after_growth(recorded, grown_bytes)
-            checkpoints = parse_checkpoints(sidecars.ORIGIN.read_appendix(path))
-            truncated = _after_truncation(recorded, -grown_bytes, checkpoints)
-            if renews:  # After a power cut, new writes would count as the lost ones whose place they take.
-                sidecars.ORIGIN.write(path, (base, int(size) + grown_bytes, truncated), fsync=True)
-            return truncated
-        except (OSError, ValueError):
-            return ReplicationHistory()
+        A server that has never replicated has none, so that its file stays as Redis writes it.
+        """
+        self._has_replicated |= self._server.replication.feed.backlog is not None or bool(self.loaded.ancestors)
+        history = self.present() if self._has_replicated else ReplicationHistory()
+        return history, self.version in (self._loaded_version, self._synced_version)
 
-    def _aof_bytes(self) -> int:
-        return sum(MACHINE.files.stat(path).st_size for path in aof_paths(self._server))
+    def note_start(self) -> None:
+        """Put the position into the append-only file before a client sees the data."""
+        self._server.aof.write_heading()
+        if self._server.settings.appendonly:
+            old_aof_record.remove(self._server)
 
-    def _base_fingerprint(self) -> str:
-        """Return a fingerprint that changes with the base file, also if an operator replaces it. Raises OSError."""
-        directory = self._server.aof.directory
-        base = directory.manifest.base
-        if base is None:
-            return "-"
-        if self._base[0] != base.name:
-            with MACHINE.files.open_file(directory.path(base.name), "rb") as file:
-                size = file.seek(0, os.SEEK_END)
-                file.seek(max(size - _CHECKSUM_BYTES, 0))
-                self._base = base.name, f"{zlib.crc32(os.fsencode(base.name)):08x}-{size}-{file.read().hex()}"
-        return self._base[1]
-
-
-def _after_growth(recorded: ReplicationHistory, grown_bytes: int) -> ReplicationHistory:
-    """Return the replication history of an append-only file that is longer than its record says."""
-    latest, *earlier = recorded.ancestors
-    span = latest._replace(reach=latest.reach + grown_bytes * STREAM_BYTES_PER_FILE_BYTE + SLACK_BYTES)
-    return ReplicationHistory(None if recorded.position is None else span, (span, *earlier))
-
-
-def _after_truncation(
-    recorded: ReplicationHistory, lost_bytes: int, checkpoints: list[Checkpoint]
-) -> ReplicationHistory:
-    """Return the same for a shorter file. Without a checkpoint before its end, it may end in any of its histories."""
-    latest, *earlier = recorded.ancestors
-    lower, upper = bounds_after_loss(checkpoints, lost_bytes) if checkpoints else (0, latest.reach - lost_bytes)
-    reach, last_write = upper + SLACK_BYTES, recorded.position
-    if last_write is not None and last_write.replid == latest.replid and last_write.reach > lower:
-        reach = min(reach, last_write.reach - 1)  # The file lacks at least the end of that write.
-    span = Span(latest.replid, lower, max(reach, 0))
-    ancestors = (span, *earlier) if lower else (span,)
-    return ReplicationHistory(None if recorded.position is None else span.as_truncated_position, ancestors)
+    def tick(self) -> None:
+        """Put a new history or data source into the append-only file, without waiting for a command."""
+        server = self._server
+        is_in_a_command = server.loader.is_loading or server.scripting.is_busy
+        # During a sync, the kernel may block a write.
+        if server.aof.marks.is_outdated and not (is_in_a_command or server.aof.sync_in_progress):
+            server.aof.write_heading()

@@ -31,6 +31,7 @@ from cluster.store.keyspace.keyspace import Keyspace
 from cluster.store.keyspace.values import mix_value
 from cluster.store.persistence.aof_adapter import AofState
 from cluster.store.persistence.aof_manifest import manifest_name
+from cluster.store.persistence.aof_position import end_of_commands, read_aof_head
 from cluster.store.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
 from cluster.store.persistence.snapshot import AOF_FIELD, LEDGER_FIELD, SAVED_POSITION_FIELD
 from cluster.store.persistence.snapshot_head import SnapshotHead, read_head
@@ -338,7 +339,7 @@ class IgnoredFiles:
         """Return a fingerprint that changes with each write to the AOF, and with each rewrite. Raises OSError."""
         aof = self._server.aof
         manifest = aof.directory.manifest
-        size = sum(MACHINE.files.stat(path).st_size for path in aof_paths(self._server)[-1:])
+        size = sum(map(end_of_commands, aof_paths(self._server)[-1:]))
         size += aof.buffer_bytes if aof.state is AofState.ON else 0  # Otherwise the buffer is for the next AOF.
         return f"{manifest.base_number}.{manifest.incr_number}.{size}"
 
@@ -346,7 +347,7 @@ class IgnoredFiles:
         """Return whether the AOF has no key, function or command, and no sign of earlier ones. Raises OSError."""
         signs = (SAVED_POSITION_FIELD, LEDGER_FIELD, b"hashslot-written")  # The last is of Hashslot 0.3 and 0.4.
         return all(
-            head.is_empty and head.aux.keys().isdisjoint(signs) for head in map(read_head, aof_paths(self._server))
+            head.is_empty and head.aux.keys().isdisjoint(signs) for head in map(read_aof_head, aof_paths(self._server))
         )
 
     def _directory(self) -> Directory:
@@ -354,7 +355,7 @@ class IgnoredFiles:
         path, paths = self._server.saving.path(), aof_paths(self._server)
         head = read_head(path) if MACHINE.files.exists(path) else SnapshotHead(is_empty=True)
         snapshot = FileInfo(content_digest([path]), head.is_empty)
-        aof = FileInfo(content_digest(paths), all(read_head(each).is_empty for each in paths))
+        aof = FileInfo(content_digest(paths), all(read_aof_head(each).is_empty for each in paths))
         was_put_in = self._server.data.own_files.of_snapshot in (Provenance.REPLACED, Provenance.DECLARED)
         return Directory(snapshot, aof, self._aof_end(), _stamp_of(head), self._read_note(), was_put_in)
 

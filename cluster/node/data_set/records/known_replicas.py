@@ -38,6 +38,8 @@ class KnownReplicas:
         self.streams: list[Span] = []
         """See :attr:`Search.streams`."""
         self.was_monitored = False
+        self.unfinished = self._unfinished_at_start = 0
+        self._stale: set[tuple[Address, int]] = set()
         self._was_replica, self._read_ms = False, clock.monotonic_ms()
         self._seen_ms: dict[Address, int] = {}
         self._written: tuple[str, list[object]] = ("", [])
@@ -45,6 +47,7 @@ class KnownReplicas:
     def read(self) -> None:
         words = sidecars.REPLICAS.read(self._base())
         self.was_monitored = words[:1] == ["1"]
+        self.unfinished = self._unfinished_at_start = words.count("unfinished")
         self.streams = [span for word in words if (span := parse_span(word)) is not None]
         for login, _, address in (word.partition("@") for word in words):
             host, _, port = address.rpartition(":")
@@ -126,9 +129,28 @@ class KnownReplicas:
             self.streams = [Span.exactly(state.replid, 0), *self.streams][:LISTED_MAX]
             self.was_monitored = False
         self.was_monitored |= server.replication.is_monitored()
+        self._rule_out_stale()
         is_final = server.data.refill.has_missed_data and server.replication.has_keys()
         since_ms = max(clock.monotonic_ms() - FORGET_MS, self._read_ms + 1 if is_final else 0)
         self._keep_only({address for address, seen_ms in self._seen_ms.items() if seen_ms >= since_ms})
+
+    def _rule_out_stale(self) -> None:
+        """Record that a replica has missed writes for so long that it could not be elected.
+
+        Only the master knows this. A replica cannot tell a master that is down from one that it cannot reach.
+        """
+        settings, state, now_ms = self._server.settings, self._server.replication.state, clock.monotonic_ms()
+        factor = settings.cluster_replica_validity_factor
+        limit_ms = settings.repl_ping_replica_period * 1000 + settings.cluster_node_timeout * (factor + 1)
+        since_ms = now_ms - (min(limit_ms, FORGET_MS) if factor else FORGET_MS)
+        stale = {(address, seen_ms) for address, seen_ms in self._seen_ms.items() if seen_ms < since_ms}
+        if stale - self._stale and not self._server.data.history_tracker.is_as_loaded:
+            self.streams, self._stale = [Span.exactly(state.replid, state.last_write.offset)], stale
+
+    def note_refill(self, *, is_finished: bool) -> None:
+        """Count the refills that this process may not survive."""
+        self.unfinished = 0 if is_finished else self._unfinished_at_start + 1
+        self._write()
 
     def note_flush(self) -> None:
         """Rule out the replicas that miss this flush, because they would undo it."""
@@ -141,8 +163,9 @@ class KnownReplicas:
     def _write(self) -> None:
         logins = {True: "requirepass", False: "masterauth"}
         replicas = [f"{logins[login]}@{host}:{port}" for (host, port), login in self.addresses.items()]
-        content = self._base(), [int(self.was_monitored), *self.streams, *replicas]
-        if self.streams and content != self._written and self._is_used():
+        content = self._base(), [int(self.was_monitored), *self.streams, *replicas, *["unfinished"] * self.unfinished]
+        has_news = self.streams or self.unfinished or self._unfinished_at_start or self._written[0]
+        if has_news and content != self._written and self._is_used():
             is_new, self._written = content[0] != self._written[0], content
             if sidecars.REPLICAS.write(*content, fsync=True) and is_new:  # Or the start relies on replicas that call.
                 with contextlib.suppress(OSError):

@@ -29,6 +29,7 @@ from cluster.gossip.state import Backup
 from cluster.node.data_set.records.file_digests import NO_CONTENT, aof_paths, content_digest
 from cluster.node.data_set.records.history_tracker import history_of_snapshot
 from cluster.store.persistence.aof_adapter import AofState
+from cluster.store.persistence.aof_position import read_aof_head
 from cluster.store.persistence.snapshot import SAVE_FIELD
 from cluster.store.persistence.snapshot_head import read_head
 from cluster.store.recovery import sidecars
@@ -66,6 +67,8 @@ class FileRecord(NamedTuple):
     """A lower bound, as ``<base number>.<incr number>.<size of that incr file>``."""
     inodes: str = _NONE
     """See :meth:`OwnFiles._inodes`."""
+    data_source: str = _NONE
+    """The master from which this snapshot has come. A received file cannot say that itself."""
 
 
 class OwnFiles:
@@ -118,10 +121,10 @@ class OwnFiles:
                 files, provenance=files.provenance if files.is_declared else Provenance.OWN, is_current=False
             )
         try:
-            heads = [read_head(path) for path in paths]
+            heads = [read_aof_head(path) if is_aof else read_head(path) for path in paths]
         except OSError:
             return attrs.evolve(files, provenance=Provenance.UNKNOWN)  # The load reports it.
-        history = server.data.history_tracker.read_record(renews=False) if is_aof else history_of_snapshot(heads[0].aux)
+        history = server.data.history_tracker.position_of_aof.history if is_aof else history_of_snapshot(heads[0].aux)
         if not is_aof and (branch := parse_span(self._record.branch)) is not None:
             history = ReplicationHistory(branch, with_ancestor(branch, history.ancestors))
         if not all(head.is_empty for head in heads):
@@ -141,6 +144,8 @@ class OwnFiles:
         self.loaded = self._examine(is_aof=server.aof_adapter.has_loaded_aof)
         if not server.aof_adapter.has_loaded_aof and (position := parse_span(self._record.branch)) is not None:
             tracker.branch(position)
+        if server.loader.is_replica() and not server.aof_adapter.has_loaded_aof and self._record.data_source != _NONE:
+            server.replication.state.data_source = self._record.data_source
         # Files without a position get one too, so that a replica can later prove that it descends from them.
         if not server.loader.is_replica() and (self.loaded.is_deliberate or tracker.present().position is None):
             self._branch()
@@ -198,7 +203,9 @@ class OwnFiles:
         is_undecided = server.cluster is not None and server.cluster.restart.backup is not Backup.NONE
         if self._base and not self._is_adopted and not is_undecided:
             self._is_adopted = True
-            self._write(FileRecord(server.run_id, snapshot=old.snapshot, branch=old.branch), fsync=True)
+            self._create(
+                FileRecord(server.run_id, snapshot=old.snapshot, branch=old.branch, data_source=old.data_source)
+            )
 
     def note_failback(self) -> None:
         """Note that this node has become the master with a backup."""
@@ -251,7 +258,7 @@ class OwnFiles:
 
     def _with_snapshot(self, run_id: str, number: int, digest: str) -> FileRecord:
         return self._record._replace(
-            run_id=run_id, save_number=number, snapshot=digest, ending=Ending.NONE, branch=_NONE
+            run_id=run_id, save_number=number, snapshot=digest, ending=Ending.NONE, branch=_NONE, data_source=_NONE
         )
 
     def before_save(self) -> None:
@@ -285,6 +292,8 @@ class OwnFiles:
             record = self._with_snapshot(
                 server.run_id, server.saving.saver.files_begun, content_digest([self._snapshot_path])
             )
+            if is_received:
+                record = record._replace(data_source=server.replication.state.master_address)
             if self._is_on_disk:
                 self._write(record, fsync=is_received, is_optional=not is_received)
             else:
@@ -395,6 +404,6 @@ class OwnFiles:
 
 def _parse(words: list[str]) -> FileRecord | None:
     with contextlib.suppress(ValueError):
-        run_id, number, snapshot, ending, branch, aof, synced_aof_end, inodes, *_of_earlier_releases = words
-        return FileRecord(run_id, int(number), snapshot, ending, branch, aof, synced_aof_end, inodes)
+        run_id, number, snapshot, ending, branch, aof, synced_aof_end, inodes, data_source, *_rest = *words, _NONE
+        return FileRecord(run_id, int(number), snapshot, ending, branch, aof, synced_aof_end, inodes, data_source)
     return None

@@ -21,6 +21,7 @@ from cluster.node.replication.peer_commands import PeerConnection
 from cluster.node.replication.snapshot_receiver import TemporaryFile
 from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from cluster.store.replication.data_files import DataFiles
+from cluster.store.replication.refill import ABSENT_MS
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -69,7 +70,7 @@ async def download(server: Server, link: PeerConnection, files: DataFiles, sourc
 
 
 async def _next_reply(server: Server, link: PeerConnection, *requests: tuple[bytes, ...]) -> bytes:
-    with trio.move_on_after(server.settings.repl_timeout):
+    with trio.move_on_after(ABSENT_MS / 1000):
         (reply,) = await link.ask(*requests, ahead=len(requests) - 1)
         if not isinstance(reply, bytes):
             raise ConnectionAbortedError(str(reply))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.base.resp.info_text import info_line
+from cluster.store.replication.state import ALTERED
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -17,10 +18,11 @@ def offers_data(server: Server) -> bool:
     may the deletions or the evictions of a replica replace keys that its master has saved.
     """
     state, cluster = server.replication.state, server.cluster
-    if not server.loader.is_replica() or state.failed_command or state.is_altered:
+    if not server.loader.is_replica() or state.failed_command or state.data_source == ALTERED:
         return False
     if cluster is None:
-        is_of_master = state.has_synchronised or not server.data.refill.has_changed_master
+        is_starting = server.data.refill.files is not None
+        is_of_master = state.data_source == state.master_address or is_starting
     else:
         is_of_master = server.engine is not None and not server.engine.context.has_foreign_data()
     is_complete = state.has_complete_data or server.data.history_tracker.is_as_loaded
@@ -33,6 +35,9 @@ def status(server: Server) -> str:
     is_busy = server.loader.is_loading or server.scripting.is_busy
     if not is_busy:
         replication.finish_stream()
+        replication.notice_end_of_link()
+    # After a power cut of the master's host, the link stays up until a retransmission gets a reset.
+    is_linked = replication.state.link_up and not replication.is_link_retransmitting()
     history = (
         server.data.history_tracker.present() if server.data.refill.files is None else server.data.refill.files.history
     )
@@ -40,7 +45,8 @@ def status(server: Server) -> str:
     fields = {
         "role": "slave" if server.loader.is_replica() else "master",
         "loading": int(is_busy),
-        "master_link_status": "up" if replication.state.link_up else "down",
+        "master_link_status": "up" if is_linked else "down",
+        "busy": int(server.scripting.is_busy),
         "replica_history": history or "",
         "offer": int(offers_data(server)),
         "has_keys": int(replication.has_keys()),

@@ -27,7 +27,7 @@ from cluster.node.data_set.refill.download import download
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.store.replication.data_files import DataFiles, Provenance
 from cluster.store.replication.link import PING_WITH_DATA
-from cluster.store.replication.refill import Address, Report, Search, Verdict, parse_report
+from cluster.store.replication.refill import ABSENT_MS, UNFINISHED_MAX, Address, Report, Search, Verdict, parse_report
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
@@ -57,8 +57,6 @@ class Refill:
         self.successor: Address | None = None
         """Outside a cluster: a former replica that the start has found promoted."""
         self.started_ms = self.redial_after_ms = clock.monotonic_ms()
-        self.has_changed_master = False
-        """True once this server follows another master than its configuration has named at the start."""
         self.files: DataFiles | None = None
         """The node's own files, until the start has loaded data."""
         self.has_missed_data = False
@@ -98,9 +96,14 @@ class Refill:
         search = Search(files, self.replicas.streams, clock.monotonic_ms())
         if cluster is not None:
             search.node_id, search.election_ms = cluster.myself.node_id, 2 * server.settings.cluster_node_timeout
+            search.absence_ms_max = min(ABSENT_MS, server.settings.cluster_node_timeout // 2)
         elif self.replicas.was_monitored:
             search.election_ms = SENTINEL_FAILOVER_MS
         may_refill = files.provenance is Provenance.OWN
+        if may_refill and self.replicas.unfinished >= UNFINISHED_MAX:
+            server.log.warning(f"{UNFINISHED_MAX} starts have ended during a refill. Starting without one.")
+            may_refill, self.has_missed_data = False, files.history is None
+            self.replicas.note_refill(is_finished=True)
         if cluster is None and not self.replicas.addresses:
             self._delays_clients = may_refill and not files.is_current and bool(server.reactor.poller.poll(0, 1))
             if not self._delays_clients:
@@ -120,6 +123,8 @@ class Refill:
             await (self._search(search, files) if may_refill else self._survey(search))
             nursery.cancel_scope.cancel()
         self._is_searching = False
+        if self.replicas.unfinished:
+            self.replicas.note_refill(is_finished=True)
         if not server.exit_requested.is_set():
             server.loader.end_loading()  # The caller goes on without a checkpoint, so no client is served in between.
         self._release_clients()
@@ -162,6 +167,7 @@ class Refill:
                 log("A replica may have more data than this master. Waiting until it delivers or takes over.")
                 await trio.sleep(POLL_S)
                 continue
+            self.replicas.note_refill(is_finished=False)
             try:
                 with await self._open(decision) as link:
                     self.kept_path = await download(server, link, files, _name(decision))

@@ -175,11 +175,10 @@ class EraseGuard:
         return bool(path) and _exists(path)
 
     def process_ends(self) -> None:
-        """Wait for all children, and record the replication history of the complete append-only file."""
+        """Wait for all children."""
         for writing in self._writings:
             writing.block()
         self.files.prune()  # It retries the note of an alarm that a full disk has refused.
-        self._server.data.history_tracker.record()
 
     # Existing files -----------------------------------------------------------------------------------------
 
@@ -249,8 +248,6 @@ class EraseGuard:
 
     def tick(self) -> None:
         """Do the periodic work, ten times a second."""
-        if not self._server.aof.sync_in_progress:  # During a sync, the kernel may block a write.
-            self._server.data.history_tracker.record()
         for writing in [writing for writing in self._writings if writing.has_ended()]:
             self._finish(writing)
         self.disk_reserve.refresh()

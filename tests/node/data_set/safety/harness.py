@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 from collections.abc import Callable
 
 from cluster.simulation.machines.node import DIR, Configuration, Node
@@ -115,3 +116,12 @@ def names(name: str, count: int) -> set[str]:
 
 def logged(server: Node, text: str) -> int:
     return sum(text in line for line in server.log)
+
+
+def remove_marks(server: Node) -> None:
+    """Make the AOF of a stopped server look like one that Redis has written."""
+    for path, content in server.disk.files(DIR).items():
+        if path.endswith(".incr.aof"):
+            server.disk.write(path, re.sub(rb"\*2\r\n\$4\r\nPING\r\n[^\n]*\n[^\n]*\n", b"", content))
+        elif path.endswith(".base.rdb"):  # A checksum of zero is not checked.
+            server.disk.write(path, content.replace(b"hashslot-origin", b"hashslot-absent")[:-8] + bytes(8))

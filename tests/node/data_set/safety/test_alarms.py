@@ -14,7 +14,7 @@ from cluster.store.persistence.aof_base_writer import temporary_names
 from cluster.store.persistence.snapshot import temp_file_name
 from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from cluster.store.replication.history import ReplicationHistory, Span
-from tests.node.data_set.safety.harness import FULL_SYNC, Scene, kept_by, logged
+from tests.node.data_set.safety.harness import FULL_SYNC, Scene, kept_by, logged, remove_marks
 from tests.node.data_set.safety.test_guard import both_files, claim_slot, only_file, return_from_older_volume
 
 OLD, NEW, OTHER = "a" * 40, "b" * 40, "c" * 40
@@ -105,7 +105,7 @@ def test_an_unknown_history_only_warns_although_keys_are_missing() -> None:
     scene.stop(replica)
     master.command("DEL", "{b}old0")
     scene.stop(master)
-    master.disk.write(f"{DIR}/appendonlydir/appendonly.aof.origin", None)
+    remove_marks(master)
 
     master.start()
     replica.start()

@@ -63,21 +63,19 @@ def test_safety_snapshot_is_not_written_by_an_empty_replica_in_its_first_sync(lo
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(("writes", "state", "missing"), [(3, State.UNVERIFIED, 3), (30, State.MISSING, 30)])
-def test_the_snapshot_of_a_running_volume_is_older_too(writes: int, state: State, missing: int) -> None:
-    """The master's files look like those of a crash. The alarm needs more writes than the AOF's bounds allow."""
+def test_the_snapshot_of_a_running_volume_is_older_too() -> None:
     scene = Scene.of_replication()
     master, replica = scene.shard
     master.command("SET", "{b}unrecorded", "x")
     backup = master.disk.files(DIR)
-    scene.fill("new", writes)
+    scene.fill("new", 3)
     master.kill()
     master.disk.replace_files(DIR, backup)
 
     scene.start_without_refill(master)
 
     file = only_file(scene, replica)
-    assert (file.state, file.missing) == (state, missing)
+    assert (file.state, file.missing) == (State.MISSING, 3)
 
 
 @pytest.mark.ci
@@ -197,7 +195,7 @@ def test_a_safety_snapshot_gives_way_when_the_disk_is_short() -> None:
     replica = return_from_older_volume(scene)
     file = only_file(scene, replica)
 
-    replica.disk.free_bytes = MARGIN_BYTES
+    replica.disk.free_bytes = MARGIN_BYTES - 1
     scene.until(lambda: not kept_by(replica)[0].is_on_disk)
 
     assert replica.disk.read(f"{DIR}/{file.name}") is None

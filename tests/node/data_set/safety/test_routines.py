@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 from cluster.simulation.machines.cli import contact
-from cluster.simulation.machines.node import DIR, PORT
-from cluster.store.recovery import sidecars
+from cluster.simulation.machines.node import PORT
 from cluster.store.recovery.safety_snapshots import State
-from tests.node.data_set.safety.harness import FILES, FULL_SYNC, SLOT, Scene, logged
+from tests.node.data_set.safety.harness import FILES, FULL_SYNC, SLOT, Scene, logged, remove_marks
 from tests.support.simulated import replicate
 
 pytestmark = pytest.mark.slow
@@ -90,8 +89,7 @@ def test_a_crash_raises_no_alarm(files: str, victim: int) -> None:
     scene.settle()
 
     assert logged(server, FULL_SYNC) == 1 + victim
-    unverified = {State.UNVERIFIED} if files == "aof" else set()  # The AOF may have writes that its successor lacks.
-    assert set(scene.states()) == (set() if victim else {State.QUIET} | unverified)
+    assert set(scene.states()) == (set() if victim else {State.QUIET})
 
 
 @pytest.mark.parametrize("end", ["shut_down", "kill"])
@@ -107,7 +105,7 @@ def test_the_restart_of_a_master_without_a_failover_raises_no_alarm(end: str) ->
     scene.settle()
 
     assert logged(replica, FULL_SYNC) == 2
-    assert scene.states() == ([State.UNVERIFIED] if end == "kill" else [])
+    assert scene.states() == []
 
 
 def test_a_replica_with_the_files_of_an_earlier_release_raises_no_alarm() -> None:
@@ -118,9 +116,8 @@ def test_a_replica_with_the_files_of_an_earlier_release_raises_no_alarm() -> Non
     scene.stop(replica)
     scene.world.run(500)
 
-    record = f"{DIR}/appendonlydir/appendonly.aof{sidecars.ORIGIN.suffix}"
-    assert replica.disk.read(record)
-    replica.disk.write(record, None)
+    remove_marks(replica)
+    replica.disk.write(replica.record_path, None)
     replica.start()
     scene.settle()
 

@@ -128,8 +128,8 @@ MUTATIONS = [
     Mutation(
         "in-step-with-any-master",
         "cluster/store/replication/role.py",
-        "        state.has_synchronised = False\n        was_master",
-        "        was_master",
+        "        state.has_synchronised = False\n        if state.data_source",
+        "        if state.data_source",
         "a replica counts as synchronised with a new master before it is",
         "moved-replica",
     ),

@@ -161,8 +161,8 @@ MUTATIONS = [
     Mutation(
         "short-write-stays",
         _AOF,
-        "MACHINE.files.ftruncate(self.descriptor, self.incr_size)",
-        "pass",
+        "ENOSPC\n            try:\n                MACHINE.files.ftruncate(self.descriptor, self.incr_size)",
+        "ENOSPC\n            try:\n                pass",
         "half a command stays in the file after a full disk, and is written again",
         "storage-files",
         5,
