@@ -176,12 +176,12 @@ def test_pip_optimises_cheaply_with_the_options_that_the_compiler_knows(tmp_path
     flags = {Path(words[words.index("-c") + 1]).name: words for words in calls_of_compiler(tmp_path) if "-c" in words}
 
     levels = {name: [word for word in words if word.startswith("-O")][-1] for name, words in flags.items()}
-    assert (levels["__native_hashslot_requests.c"], levels["module.c"]) == ("-O1", "-O2")
-    assert {"-ffp-contract=off", "-fno-tree-fre"} <= set(flags["__native_hashslot_requests.c"])
+    assert (levels["__group_requests.c"], levels["module.c"]) == ("-O1", "-O2")
+    assert {"-ffp-contract=off", "-fno-tree-fre"} <= set(flags["__group_requests.c"])
 
 
 def test_the_compiler_accepts_our_flags_after_those_of_red_hat(tmp_path: Path) -> None:
-    """The machine's compiler builds a project with our setup.py, and one short module for each library."""
+    """The machine's compiler builds a project with our setup.py, and a few short modules."""
     project = tmp_path / "with space"
     modules = ("base/clock", "commands/a", "store/keyspace/a", "base/resp/a", "store/replication/feed", "gossip/state")
     files = {
@@ -218,7 +218,7 @@ def test_a_wheel_gets_no_library_that_counts_branches(tmp_path: Path) -> None:
 
     before, after = calls[: calls.index(["training"])], calls[calls.index(["training"]) :]
     counting = outputs(before, "-fprofile-generate")
-    assert {Path(name).name.partition(".")[0] for name in counting} >= {"kernel", "hashslot_requests__mypyc"}
+    assert {Path(name).name.partition(".")[0] for name in counting} >= {"kernel", "hashslot__mypyc"}
     assert outputs(after, "-fprofile-use") == counting
     assert not outputs(after, "-fprofile-generate")
 
