@@ -4,8 +4,8 @@ Without a name, this runs the parts whose figures are published. The name `readm
 shows. The other parts only print their figures, as all do with --quick, which makes a tenth of the requests.
 HASHSLOT_PACKAGE names the directory of the build to measure, and `production` adds those in HASHSLOT_PIP_PACKAGE and
 HASHSLOT_MIXED_PACKAGE; `make bench` sets all three. `changing-cluster`, `sparse-load` and `value-sizes` measure only
-that of HASHSLOT_PIP_PACKAGE, if it is set. `lost-machine` needs root, `ip` and `etcd`. `other-tools` and BullMQ in
-`deployment` need a package index.
+that of HASHSLOT_PIP_PACKAGE, if it is set. `durable` needs `etcd` on PATH, and `lost-machine` also root and `ip`.
+`other-tools` and BullMQ in `deployment` need a package index.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "replicated": lambda progress: replicated.measure(few, scale, progress),
         "durable": lambda progress: durable.measure(few, scale, progress),
         "passed-on": lambda progress: passed_on.measure(few, scale, progress),
-        "latency": lambda progress: latency.measure(few, scale, progress),
+        "latency": lambda progress: latency.measure(scale, progress),
         "scripts": lambda progress: scripts.measure(few, scale, progress),
         "json": lambda progress: documents.measure(few, scale, progress),
         "search": lambda progress: search.measure(few, scale, progress),

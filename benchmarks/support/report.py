@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from benchmarks import many_nodes, other_tools
+from benchmarks import latency, many_nodes, other_tools
 from benchmarks.support import pythons
 from benchmarks.support.chart import chart
 from benchmarks.support.figures import (
@@ -52,8 +52,14 @@ SHOWN: Final = {
         ("CPU time of a `GET` or `SET` every 2 ms on a master with a replica", "production", "light load, master"),
         ("the same every 20 ms, with the build that pip compiles", "sparse-load", "sparse load, master"),
     ),
+    "Latency": tuple(
+        (f"{name}, {title}", "latency", f"{name}, {title}") for name in latency.CASES for title in latency.PERCENTILES
+    ),
     "Durable shards": (
-        ("`SET` in a durable shard", "durable", "SET, beside Redis"),
+        ("`SET` in a durable shard", "durable", "SET, beside Valkey"),
+        ("the same with one client", "durable", "SET, one client, beside Valkey"),
+        ("`SET` in a durable shard", "durable", "SET, beside etcd"),
+        ("the same with one client", "durable", "SET, one client, beside etcd"),
         ("the cost of durable writes: `SET`", "durable", "SET, beside an ordinary shard"),
         ("the same with one client", "durable", "SET, one client, beside an ordinary shard"),
         ("the same for `GET`", "durable", "GET, beside an ordinary shard"),
@@ -121,6 +127,7 @@ PEER_OF_SECTION: Final = {
     "every-command": BEST,
     "key-memory": BEST + ": {peer}",
     "durable": "Hashslot, an ordinary shard without an AOF",
+    "latency": VALKEY,
     "production": VALKEY,
     "sparse-load": VALKEY,
     "large-cluster": VALKEY,
@@ -130,7 +137,11 @@ PEER_OF_SECTION: Final = {
     "restore-speed": "a Hashslot node that loads the keys",
 }
 """The peer that gave the second figure of a section, unless that is `REDIS`. Braces name a note of the row."""
-PEER_OF_ROW: Final = {("durable", "SET, beside Redis"): f"{REDIS} with `appendfsync always`, `SET` and `WAIT 1`"}
+PEER_OF_ROW: Final = {
+    ("durable", f"{load}, beside {peer}"): text
+    for load in ("SET", "SET, one client")
+    for peer, text in (("Valkey", f"{VALKEY} with `appendfsync always` and `WAIT 1`"), ("etcd", "etcd {etcd}"))
+}
 """The rows whose peer is not that of their section."""
 
 HEAD: Final = """\
