@@ -103,6 +103,8 @@ class Format:
 
     def payload(self, entry: Entry) -> bytes:
         """Return the payload for RESTORE. Raises CannotHold."""
+        if self._reads_expiring_hash(entry):
+            return sealed(entry.body, _lowest_version(entry))
         code = entry.body[0]
         if is_newer(entry.version) and (lacking := lacking_feature(code, entry.version)):
             raise CannotHold(lacking)  # The other server may use the same code for another type.
@@ -116,7 +118,7 @@ class Format:
         if self.is_hashslot:
             # A node passes version 11 on as it is, which a replica of Redis 7.0 cannot read. It converts later ones.
             version = REDIS_8_VERSION if code == RdbType.STREAM_LISTPACKS_3 else version
-            if code not in _FIRST_VERSIONS and not (code in _EXPIRING_HASH_TYPES and is_value_type(code, version)):
+            if code not in _FIRST_VERSIONS:
                 decoded(entry)
         if version in self.versions:
             return sealed(entry.body, version)
@@ -149,7 +151,15 @@ class Format:
     def is_surely_held(self, entry: Entry) -> bool:
         """Return whether a value has a usual type and size. Only the others need ``check``."""
         is_small = len(entry.key) + len(entry.body) + entry.size < _SMALL_BYTES
+        if entry.body[0] in _EXPIRING_HASH_TYPES:
+            return is_small and self._reads_expiring_hash(entry)
         return is_small and entry.body[0] in _USUAL_TYPES and not self._has_reserved_names(entry)
+
+    def _reads_expiring_hash(self, entry: Entry) -> bool:
+        """Return whether a value is a hash with expiring fields whose bytes the target reads unchanged."""
+        code = entry.body[0]
+        is_such = code in _EXPIRING_HASH_TYPES and is_value_type(code, entry.version) and not is_newer(entry.version)
+        return is_such and _lowest_version(entry) in self.versions
 
     def check(self, entry: Entry) -> None:
         """Raise CannotHold unless the target can store the value. Only the target knows whether it has a module."""

@@ -74,8 +74,11 @@ def _read_redis_listpack(cursor: Cursor) -> _Fields:
 
 
 def _read_valkey_table(cursor: Cursor) -> _Fields:
+    previous, at_ms = b"", -1
     for _ in range(cursor.length()):
-        field, text, at_ms = cursor.string(), cursor.string(), cursor.milliseconds()
+        field, text, time = cursor.string(), cursor.string(), cursor.take(8)
+        if time != previous:
+            previous, at_ms = time, _TIME.unpack(time)[0]
         if at_ms < -1:
             raise cursor.error(f"invalid expireAt time: {at_ms}")
         yield field, text, None if at_ms == -1 else at_ms

@@ -146,13 +146,20 @@ class SkippingParser(RdbParser):
 
     def _entry(self) -> bool:
         """Try the native reader first. Python would rescan a large collection with each chunk that arrives."""
+        if self._is_at_expiring_hash():
+            return super()._entry()
         count, missing_bytes = self._cut(1)
         if missing_bytes and not count:
             raise ShortRead(missing_bytes)
         return count > 0 or super()._entry()
 
     def _run_of_keys(self, limit: int) -> int:
-        return 0 if self.done else self._cut(limit)[0]
+        return 0 if self.done or self._is_at_expiring_hash() else self._cut(limit)[0]
+
+    def _is_at_expiring_hash(self) -> bool:
+        """Return whether the next key has a type that the native reader lacks, and that can fill a whole file."""
+        cursor = self._cursor
+        return cursor.position < len(cursor.data) and cursor.data[cursor.position] in READERS
 
     def _cut(self, most: int) -> tuple[int, int]:
         """Pass the next usual keys. Return their number, and the bytes that the following key is known to lack."""
