@@ -48,6 +48,8 @@ class Context:
     sleep_s: Callable[[float], None] = stand_still
     waits_for_loads: bool = False
     """True: the connections of :meth:`connect` wait for a node that loads its data."""
+    assumes_yes: bool = False
+    """True with --yes, for a question that several commands have in common."""
     _links: list[Link] = attrs.field(factory=list)
 
     def connect(self, address: Address, node_id: str = "") -> Link:

@@ -57,6 +57,7 @@ def _runs(name: str, *, waits_for_loads: bool = False, takes_addresses: bool = F
         def run(context: Context, arguments: argparse.Namespace) -> bool:
             # A dry run changes nothing.
             context.waits_for_loads = waits_for_loads and not getattr(arguments, "simulate", False)
+            context.assumes_yes = getattr(arguments, "yes", False)
             if any("," in word for word in arguments.words[:2]) or name == "create":
                 _choose_contact(context, name, arguments)
             count = len(arguments.words) if takes_addresses else 1

@@ -309,7 +309,8 @@ class Settings:
     cluster_port: int = 0  # port of the bus; 0: port + 10000
     cluster_token: tuple[bytes, ...] = ()  # shared secret for the cluster bus; see cluster-token.md
     cluster_token_file: TokenFile | None = None  # file with that secret; CONFIG SET reads it again
-    cluster_bus_port_protected_mode: bool = True  # admit only nodes that could run CLUSTER MEET as clients
+    cluster_bus_port_protected_mode: bool = True  # no: without a password, admit other machines to the bus
+    cluster_bus_open: bool = False  # admit every node to the bus despite passwords, for a downgrade
     cluster_members: tuple[str, ...] = ()  # nodes that bootstrap the cluster; see bootstrap.md
     cluster_replicas: int = 0  # replicas per master in bootstrapped shards
     cluster_even_zones: bool = True  # promote a rejoining member if that balances masters across zones

@@ -6,7 +6,9 @@ import subprocess
 
 import pytest
 
+from tests.support.clusters import ClusterFixture
 from tests.support.servers import REPOSITORY, OurNode
+from tests.support.waiting import eventually
 from tools.redis_cluster_cli import main
 
 pytestmark = pytest.mark.slow
@@ -21,7 +23,7 @@ def steps_of(heading):
 
 def test_a_step_with_a_placeholder_cannot_run_as_it_is():
     steps = [step for step in re.findall(r"redis-cluster-cli [^`\n]*", PAGE) if "<" in step]
-    assert len(steps) == 5
+    assert len(steps) == 8
     assert all(subprocess.run(["sh", "-nc", step], capture_output=True, check=False).returncode for step in steps)
 
 
@@ -47,3 +49,22 @@ def test_an_added_and_then_rotated_password_survives_a_restart_with_an_aclfile(t
             for login in (["old"], ["default", ""]):
                 with pytest.raises(Exception, match="WRONGPASS"):
                     connection.call("AUTH", *login)
+
+
+def test_rotation_with_a_separate_masteruser_keeps_the_replica_able_to_log_in(monkeypatch):
+    monkeypatch.delenv("REDISCLI_AUTH", raising=False)
+    with ClusterFixture(masters=1, replicas=1) as cluster:
+        master = cluster.nodes[0]
+        for node in cluster.nodes:
+            node.call("ACL", "SETUSER", "replication", "on", ">old", "+psync", "+replconf", "+ping")
+            node.call("CONFIG", "SET", "masteruser", "replication", "masterauth", "old")
+        for step in steps_of("With a separate masteruser"):
+            assert main(shlex.split(step.replace("<new>", "new").replace("10.0.0.1:7000", master.address))) == 0
+            assert master.call("CLIENT", "KILL", "TYPE", "replica") == 1
+            eventually(lambda: b"user=replication" in master.call("CLIENT", "LIST", "TYPE", "replica"))
+        master.kill9()
+        master.restart()
+
+        with master.raw() as connection:
+            assert connection.call("AUTH", "replication", "new") == b"OK"
+            assert "WRONGPASS" in str(connection.ask("AUTH", "replication", "old"))

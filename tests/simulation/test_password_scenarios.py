@@ -327,12 +327,12 @@ def test_member_that_was_down_when_another_one_joined_returns_without_keys_after
     down, newcomer = joined_while_one_is_down(OLD)
     others = [node for node in down.world.nodes if node is not down]
     for node in others:
-        ask(node, OLD, "CONFIG", "SET", "cluster-bus-port-protected-mode", "no")
+        ask(node, OLD, "CONFIG", "SET", "cluster-bus-open", "yes")
     restart_without_keys(down)
     assert is_meshed(down.world.nodes)
 
     for node in others:
-        ask(node, OLD, "CONFIG", "SET", "cluster-bus-port-protected-mode", "yes")
+        ask(node, OLD, "CONFIG", "SET", "cluster-bus-open", "no")
     restart(newcomer, OLD)
     restart_without_keys(down)
 

@@ -10,8 +10,9 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call, read_info
 from cluster.admin.errors import NodeError, Refused, ReplyError, UsageError
 from cluster.admin.interrupt import StopAtNextStep
-from cluster.admin.nodes.node_config import OF_ONE_NODE, read_matching, read_unsaved, save_changes
+from cluster.admin.nodes.node_config import OF_ONE_NODE, read_matching, read_unsaved
 from cluster.admin.nodes.replica_links import require_logins_with
+from cluster.admin.nodes.saving import NOT_SAVED, ask_before_exposing, save_changes
 from cluster.admin.nodes.versions import release
 from cluster.admin.nodes.view import ClusterView, report_absent
 from cluster.admin.passwords import shown_command, without_arguments
@@ -46,9 +47,10 @@ def set_settings(context: Context, view: ClusterView, words: Sequence[str]) -> b
     if view.absent:
         raise Refused(f"[ERR] No answer from {', '.join(row.name for row in view.absent)}. Nothing was changed.")
     require_logins_with(view, values)
+    declined = ask_before_exposing(context, _links(view), settings=values)
     with StopAtNextStep(context.console, "change"):
         reported = apply_settings(context, _links(view), values)
-        unsaved = {link: () if save(context, link, values) else values.keys() for link in reported}
+        unsaved = {link: () if save(context, link, values, declined) else values.keys() for link in reported}
     _show(context, reported, unsaved)
     if not context.console.has_left_out:
         context.console.ok(f"[OK] Set on all {len(reported)} nodes.")
@@ -62,9 +64,10 @@ def set_node_timeout(context: Context, view: ClusterView, timeout_ms: int) -> bo
     console, values = context.console, {"cluster-node-timeout": str(timeout_ms)}
     console.step(">>> Reconfiguring node timeout in every cluster node...")
     report_absent(context, view)
+    declined = ask_before_exposing(context, _links(view), settings=values)
     links, failures = apply_settings(context, _links(view), values), 0
     for link in links:
-        is_saved = save(context, link, values)
+        is_saved = save(context, link, values, declined)
         failures += not is_saved
         with console.redis_cli_lines():
             if is_saved:
@@ -97,7 +100,7 @@ def apply_settings(context: Context, links: Sequence[Link], values: Mapping[str,
             before[link] = read_matching(link, values)
             for name, shown in zip(values, shown_command(words)[2::2], strict=True):
                 if name not in before[link]:
-                    raise NodeError(link.address, f"{link.address} has no setting {shown}")
+                    raise NodeError(link.address, f"{link.address} has no setting {shown} that this user may read")
         for link in links:
             changed.append(link)  # The reply may get lost.
             _send(link, values)
@@ -113,8 +116,13 @@ def apply_settings(context: Context, links: Sequence[Link], values: Mapping[str,
     return after
 
 
-def save(context: Context, link: Link, names: Collection[str], *, has_users: bool = False) -> bool:
+def save(
+    context: Context, link: Link, names: Collection[str], declined: Collection[Link], *, has_users: bool = False
+) -> bool:
     """Write changed settings and users to a node's files. If a restart would undo them, say so and return False."""
+    if link in declined:
+        context.console.left_out("node", str(link.address), f"it has not saved the change: {NOT_SAVED}")
+        return False
     try:
         if not save_changes(link, has_settings=bool(names), has_users=has_users or "requirepass" in names):
             cause = "has no configuration file"

@@ -11,6 +11,7 @@ from cluster.admin.connection import Link, call
 from cluster.admin.errors import NodeError, Refused, ReplyError, UsageError
 from cluster.admin.inspection.config import apply_settings, reason_of, require_common, save
 from cluster.admin.nodes.node_config import read_libraries, read_matching, read_users, require_setting
+from cluster.admin.nodes.saving import ask_before_exposing
 from cluster.admin.nodes.user_export import why_inexact
 from cluster.admin.nodes.user_rules import portable_rules
 from cluster.admin.passwords import without_hashes
@@ -55,6 +56,7 @@ def copy_config(
         except NodeError as error:
             context.console.left_out("node", str(address), reason_of(error))
             all_well = False
+    declined = ask_before_exposing(context, links, settings=values, has_users=bool(users))
     for target in apply_settings(context, links, values):
         copied = [f"setting {name}" for name in values]
         try:
@@ -71,7 +73,7 @@ def copy_config(
             all_well = False
         else:
             context.console.ok(f"[OK] Copied from {source} to {target.address}.")
-            save(context, target, values, has_users=bool(users))
+            save(context, target, values, declined, has_users=bool(users))
     return all_well
 
 

@@ -16,7 +16,8 @@ from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, ReplyError
 from cluster.admin.loading.key_loader import KeyLoader
 from cluster.admin.nodes.databases import total_keys
-from cluster.admin.nodes.node_config import read_users, save_changes, users_of
+from cluster.admin.nodes.node_config import read_users, users_of
+from cluster.admin.nodes.saving import NOT_SAVED, ask_before_exposing, save_changes
 from cluster.admin.nodes.user_export import why_inexact
 from cluster.admin.nodes.user_rules import differ, has_salted_password, portable_rules
 from cluster.admin.nodes.versions import is_hashslot
@@ -106,7 +107,9 @@ def create_users(loader: KeyLoader, plan: UserPlan) -> None:
                     failed.add(name)
                     reason = without_hashes(error.reason)
                     console.left_out("user", printable_name(name), f"{address} refuses it: {reason}")
-            if not save_changes(link, has_settings=False, has_users=True):
+            if ask_before_exposing(router.context, [link], has_users=True):
+                console.left_out("node", str(address), f"It has not saved its new users: {NOT_SAVED}.")
+            elif not save_changes(link, has_settings=False, has_users=True):
                 unsaved.append(str(address))
         except ReplyError as error:
             console.left_out("node", str(address), f"It has not saved its new users: {without_hashes(error.reason)}")

@@ -15,7 +15,6 @@ from cluster.admin.connection import (
     call_keys,
     call_optional,
     call_text,
-    info_field,
     info_fields,
     raise_error,
     read_info,
@@ -155,20 +154,6 @@ def unsaved_in(fields: Mapping[str, str]) -> frozenset[str] | None:
     names = {*fields["unsaved_directives"].split(","), "users" if fields.get("unsaved_users") == "1" else ""}
     in_nodes_conf = {"durable-writes"} if "durable_writes" in fields else set()
     return frozenset(filter(None, names - in_nodes_conf))
-
-
-def save_changes(link: Link, *, has_settings: bool, has_users: bool) -> bool:
-    """Write changed settings and users to the node's files. Return False if it has none."""
-    if has_users and info_field(call_text(link, "INFO", "unsaved"), "unsaved_users") == "0":
-        has_users = False  # The node saves shared users by itself.
-    if has_users and read_setting(link, "aclfile"):
-        call(link, "ACL", "SAVE")
-        has_users = False
-    if has_settings or has_users:
-        if not info_field(call_text(link, "INFO", "server"), "config_file"):
-            return False
-        call(link, "CONFIG", "REWRITE")
-    return True
 
 
 def redis_cli(address: Address, *command: object) -> str:

@@ -20,6 +20,10 @@ def unproven_ids(cluster_info: str) -> list[str]:
     return (info_field(cluster_info, "cluster_unproven_ids") or "").replace(",", " ").split()
 
 
+def has_open_bus(cluster_info: str) -> bool:
+    return info_field(cluster_info, "cluster_bus_open") == "1"
+
+
 def without_bus_keys(member: ClusterNode, others: Sequence[ClusterNode]) -> set[ClusterNode]:
     """Return those of ``others`` whose own MEET ``member`` would refuse, because they cannot prove a password."""
     if not _has_bus_keys(member):

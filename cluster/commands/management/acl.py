@@ -5,6 +5,7 @@ This module parses arguments and builds replies. Rules, descriptions and checks 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Final
 
 from cluster.base import clock, errors
@@ -24,16 +25,17 @@ from cluster.store.acl.describe import (
 from cluster.store.acl.errors import DefinitionError
 from cluster.store.acl.file import user_line
 from cluster.store.acl.log import LogEntry
-from cluster.store.acl.passwords import concealed
 from cluster.store.acl.selectors import Selector, has_blanks
 from cluster.store.acl.users import User
 from cluster.store.sessions.arguments import parse_integer
+from cluster.store.sessions.blocking import may_block
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.session import Session
 
 _GENERATED_BITS: Final = 256
 _GENERATED_BITS_MAX: Final = 4096
 _SHOWN_ENTRIES: Final = 10
+_SALTING_MS: Final = 20
 
 
 # Users ----------------------------------------------------------------------------------------------------------
@@ -47,14 +49,37 @@ def _hide_names(client: Session, argv: list[bytes]) -> None:
 def _shown_to(client: Session, user: User) -> User:
     """Return a user as a client may see it.
 
-    An administrator's password hash admits a node to the cluster bus, so a client that could not set it gets only the
-    salted form. That still restores the user from a backup.
+    The hash of an administrator's password admits a node to the cluster bus, and any user may have that password too,
+    or be an administrator on another node. So a client that could not set hashes gets only their salted forms, which
+    still restore the users from a backup.
     """
-    if client.user.may_run(b"acl|setuser") or not user.may_run(b"cluster|meet"):
+    if client.user.may_run(b"acl|setuser"):
         return user
     shown = user.copy()
-    shown.passwords = dict.fromkeys(concealed(user.name, stored) for stored in user.passwords)
+    shown.passwords = dict.fromkeys(map(user.concealed_password, user.passwords))
     return shown
+
+
+def _yields_while_salting(client: Session, users: Iterable[User]) -> bool:
+    """Salt passwords for one time slice, since each takes milliseconds. Return True if the request runs again later."""
+    if client.user.may_run(b"acl|setuser") or client.request is None or not may_block(client):
+        return False
+    server, end_ms = client.server, clock.monotonic_ms() + _SALTING_MS
+    for user, stored in ((each, hashed) for each in users for hashed in each.passwords):
+        if stored not in user.concealed and clock.monotonic_ms() > end_ms:
+            break
+        user.concealed_password(stored)
+    else:
+        return False
+    blocked = server.sessions.postpone(client, client.request)
+
+    def resume() -> None:
+        if client.blocked is blocked:
+            server.sessions.unblock(client, None)
+            server.reactor.request_flush()
+
+    server.timers.call_at(clock.monotonic_ms() + 1, resume)
+    return True
 
 
 @command("acl|setuser")
@@ -81,11 +106,13 @@ def deluser(client: Session, argv: list[bytes]) -> bytes | None:
 
 
 @command("acl|getuser")
-def getuser(client: Session, argv: list[bytes]) -> bytes:
+def getuser(client: Session, argv: list[bytes]) -> bytes | None:
     _hide_names(client, argv)
     user = client.server.acl.find(argv[2])
     if user is None:
         return client.encoder.null
+    if _yields_while_salting(client, [user]):
+        return None
     return client.encoder.fields(
         {
             b"flags": client.encoder.set([bulk(flag) for flag in user_flags(user)]),
@@ -108,7 +135,9 @@ def _selector_fields(selector: Selector) -> dict[bytes, bytes]:
 
 
 @command("acl|list")
-def list_(client: Session, argv: list[bytes]) -> bytes:
+def list_(client: Session, argv: list[bytes]) -> bytes | None:
+    if _yields_while_salting(client, client.server.acl.users()):
+        return None
     return bulk_array([user_line(_shown_to(client, user)) for user in client.server.acl.users()])
 
 

@@ -16,6 +16,7 @@ from cluster.store.sessions.session import BlockedState, Session
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
+_HIDDEN: Final = b"(redacted)"
 _REDIS_SHUTDOWN: Final = {b"save", b"nosave", b"now", b"force", b"failover", b"abort"}
 
 
@@ -39,7 +40,8 @@ def time(client: Session, argv: list[bytes]) -> bytes:
 
 @command("config|get")
 def config_get(client: Session, argv: list[bytes]) -> bytes:
-    pairs = client.server.config.get(argv[2:], hides_passwords=not client.user.may_run(b"config|set"))
+    sees_passwords = client.user.may_run(b"config|set") and client.user.may_run(b"acl|setuser")
+    pairs = client.server.config.get(argv[2:], hides_passwords=not sees_passwords)
     if b"cluster-databases" in argv:
         client.listed_database = None
     if client.is_plain and client.server.plain is not None:
@@ -54,6 +56,8 @@ def config_set(client: Session, argv: list[bytes]) -> bytes | None:
     if len(argv) % 2:
         raise CommandError(errors.SYNTAX)
     pairs = list(zip(argv[2::2], argv[3::2], strict=True))
+    if any(argv[2 + position] == _HIDDEN for position in server.config.secret_positions(argv[2:])):
+        raise CommandError(b"ERR CONFIG SET failed - (redacted) stands for a password that CONFIG GET has hidden")
     loading = server.loader.progress is not None  # True also while the old data set is served.
     old_password = server.settings.requirepass
     if server.config.set(pairs, is_local_client=client.is_local(), loading=loading):

@@ -48,6 +48,7 @@ VARIABLES: Final = (
     Variable("movedSlots", "migrations.departed", _SLOTS),
     Variable("foreignData", "has_foreign_data", _FLAG),
     Variable("leftCluster", "has_left_cluster", _FLAG),
+    Variable("keysFile", "has_keys_file", _FLAG),
     Variable("invited", "invited", _WORDS),
     Variable("stoppedReplicas", "restart.stopped_replicas", _WORDS),
     Variable("inStepFiles", "restart.in_sync_files", _WORDS),

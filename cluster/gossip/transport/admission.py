@@ -134,9 +134,11 @@ class Admission:
         """Return whether a peer needs no key, whichever node it claims to be."""
         if self.requires_token:
             return False
-        if not self._settings.cluster_bus_port_protected_mode:
-            return True
         admins = self._admins
+        # Redis 8.12 starts without TLS only with that setting off, so it must not overrule a password.
+        is_waived = not self._settings.cluster_bus_port_protected_mode and admins.need_no_password()
+        if is_waived or self._settings.cluster_bus_open:
+            return True
         may_meet = admins.need_no_password() or admins.named_by(peer.names) is not None
         return may_meet and not admins.refuse_address(peer.ip)
 
@@ -252,10 +254,10 @@ class Admission:
                     yield node_id
 
     def info_lines(self) -> Iterator[str]:
-        """Return the lines for CLUSTER INFO. There are none unless passwords or certificates protect the bus."""
-        if self._settings.cluster_bus_port_protected_mode and not (
-            self.requires_token or self._admins.need_no_password()
-        ):
+        """Return the lines for CLUSTER INFO. Members are counted if passwords or certificates protect the bus."""
+        if self._settings.cluster_bus_open:
+            yield "cluster_bus_open:1"
+        elif not (self.requires_token or self._admins.need_no_password()):
             unproven = list(self._unproven())
             yield f"cluster_unproven_nodes:{len(unproven)}"
             if unproven:

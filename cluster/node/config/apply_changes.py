@@ -92,7 +92,6 @@ class SettingsListeners:
             (["maxclients"], self._maxclients),
             (["tcp-keepalive"], server.reactor.acceptor.set_options),
             (["bind"], self._bind),
-            (["cluster-bus-port-protected-mode"], self._bus_protection),
             (_TLS_DIRECTIVES, self._tls),
             (["port", "tls-port"], self._port),
             (["tls-auth-clients"], self._tls_auth_clients),
@@ -228,10 +227,6 @@ class SettingsListeners:
         check_token_source(self._server.settings)
         if self._server.bus is not None:
             self._server.bus.tokens_changed()
-
-    def _bus_protection(self) -> None:
-        if self._server.bus is not None:
-            self._server.bus.keys.save()
 
     def _members(self) -> None:
         if bool(self._server.settings.cluster_members) != (self._server.bootstrap is not None):

@@ -322,6 +322,7 @@ TABLE: Final[tuple[Directive, ...]] = (
     _row("cluster-token", Tokens(), SENSITIVE | HIDDEN | Flag.OWN),
     _row("cluster-token-file", TokenPath(), HIDDEN | Flag.OWN),
     _row("cluster-bus-port-protected-mode", _SWITCH, HIDDEN | Flag.OWN),
+    _row("cluster-bus-open", _SWITCH, HIDDEN | Flag.OWN),
     _row("cluster-members", Members(), HIDDEN | Flag.OWN),
     _row("cluster-replicas", Number(0, MEMBERS_MAX - 1), HIDDEN | Flag.OWN),
     _row("cluster-even-zones", _SWITCH, HIDDEN | Flag.OWN),

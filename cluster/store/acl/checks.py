@@ -194,7 +194,7 @@ class Checker:
             ):
                 if index not in selector.databases:
                     return Reason.DATABASE, position
-        if not selector.allows_request(row.name, row.acl_names, argv):
+        if not selector.allows_request(row.name, row.acl_names, argv) and not _may_change_master(selector, row):
             return Reason.COMMAND, 0
         if row.has_keys and not (selector.all_keys or _has_full_access(selector, row, argv)):
             for position, flags in self._find_keys(row, argv):
@@ -210,6 +210,14 @@ class Checker:
                 if not selector.allows_channel(argv[position], is_pattern=channels.are_patterns):
                     return Reason.CHANNEL, position
         return None
+
+
+def _may_change_master(selector: Selector, row: Command) -> bool:
+    """Return whether a request is FAILOVER from a user that may run REPLICAOF, which does the same but loses writes.
+
+    The user that Redis documents for Sentinels lacks +failover, which ours need for SENTINEL FAILOVER.
+    """
+    return row.name == b"failover" and any(selector.allows_command(name, []) for name in (b"replicaof", b"slaveof"))
 
 
 def _poses_as_sentinel(user: User, channel: bytes) -> bool:

@@ -15,7 +15,7 @@ from cluster.base.resp.quoting import c_string
 from cluster.store.acl import errors
 from cluster.store.acl.catalog import Catalog
 from cluster.store.acl.errors import DefinitionError, RuleError
-from cluster.store.acl.passwords import hash_password, is_salted, matches
+from cluster.store.acl.passwords import concealed, hash_password, is_salted, matches
 from cluster.store.acl.selectors import Selector
 
 _HASH: Final = re.compile(rb"[0-9a-f]{64}")
@@ -37,6 +37,8 @@ class User:
         """True after ``sanitize-payload``, False after ``skip-sanitize-payload``, None before either."""
         self.passwords: dict[bytes, None] = {}
         """The hashed passwords in the order in which they were added."""
+        self.concealed: dict[bytes, bytes] = {}
+        """The results of :meth:`concealed_password` since the last change of this user."""
         self._may_have_salted = False
         self.is_unrestricted = False
         """True when one selector allows everything, so that no request needs a check."""
@@ -58,6 +60,12 @@ class User:
         """Return whether the rules allow a command without keys, such as ``config|set``, with any arguments."""
         return name in self.root.catalog.by_name and any(each.allows_command(name, []) for each in self.selectors)
 
+    def concealed_password(self, stored: bytes) -> bytes:
+        """Return the salted form of a stored password, for a client that must not learn its hash."""
+        if stored not in self.concealed:
+            self.concealed[stored] = concealed(self.name, stored)
+        return self.concealed[stored]
+
     def copy(self) -> User:
         """Return a separate user with the same name and rules, to try changes on."""
         twin = User(self.name, self.root.catalog)
@@ -68,6 +76,7 @@ class User:
         """Replace the rules by those of ``other``; the name stays."""
         self.enabled, self.nopass, self.sanitizes_payload = other.enabled, other.nopass, other.sanitizes_payload
         self.passwords, self._may_have_salted = dict(other.passwords), other._may_have_salted
+        self.concealed = {}
         self.selectors = [selector.copy() for selector in other.selectors]
         self.is_unrestricted, self.description = other.is_unrestricted, None
         self._has_unrestricted_addition = other._has_unrestricted_addition

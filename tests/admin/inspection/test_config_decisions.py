@@ -143,6 +143,33 @@ def test_config_decides(row: Row) -> None:
     attrs.evolve(row, states=[usual, *row.states]).verify()
 
 
+PASSWORD = on("B", settings={"requirepass": "secret"})
+ASKED = ["readable for all users", "/redis.conf on B"]
+UNSAVED = [*ASKED, "it has not saved the change"]
+WITHOUT_B = sent(ORDER.replace("B", ""), "REWRITE")
+
+
+@table(
+    succeeds("set saves without a password", SET, sends=SAVED, never_says="readable"),
+    succeeds("set saves after consent", SET, PASSWORD, types=["yes"], says=ASKED, sends=SAVED),
+    succeeds("set saves with --yes", f"{SET} --yes", PASSWORD, says=ASKED, sends=SAVED),
+    fails("set after no", SET, PASSWORD, types=["no"], says=UNSAVED, sends=f"{sent(ORDER, 'SET hz 20')}; {WITHOUT_B}"),
+    fails("set without an answer", SET, PASSWORD, says=UNSAVED, sends=f"{sent(ORDER, 'SET hz 20')}; {WITHOUT_B}"),
+    fails("set of a first password", "config set A masterauth x", says=UNSAVED, sends=sent(ORDER, "SET masterauth x")),
+    fails(
+        "set-timeout",
+        "set-timeout A 500",
+        PASSWORD,
+        says=[*ASKED, "New timeout set", "it has not saved the change"],
+        sends=f"{sent(ORDER, 'SET cluster-node-timeout 500')}; {WITHOUT_B}",
+    ),
+    succeeds("Hashslot keeps its file private", SET, PASSWORD, on("B", info=HASHSLOT), sends=SAVED),
+)
+def test_config_rewrite_goes_to_redis_with_a_password_only_after_consent(row: Row) -> None:
+    usual = on(MEMBERS, settings=SETTINGS | {"aclfile": "/users.acl"}, info={"config_file": "/redis.conf"})
+    attrs.evolve(row, states=[usual, *row.states]).verify()
+
+
 def test_config_set_hides_its_password_from_ps() -> None:
     words = ["config", "set", "10.0.0.1:7000", "hz", "20", "masterauth", "secret"]
 

@@ -329,6 +329,15 @@ def test_doctor_names_the_members_that_have_not_proved_the_password() -> None:
     assert text.startswith("WARNING") and text.endswith(f"have not proved it: {others[0].node.address}")
 
 
+def test_cluster_bus_open_is_an_error() -> None:
+    first, *others = facts_of(healthy())
+    opened = attrs.evolve(first, cluster_info=first.cluster_info + "cluster_bus_open:1\r\n")
+
+    [text] = texts(examine([opened, *others]))
+
+    assert text.startswith("ERR") and text.endswith(f"without a password, on: {first.node.address}")
+
+
 def test_errors_come_first() -> None:
     cluster = healthy()
     colliding(cluster)

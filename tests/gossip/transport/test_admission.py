@@ -130,17 +130,45 @@ def test_certificate_admits_a_node_only_if_its_user_may_meet(gate: Gate) -> None
     assert not gate.admits_meet(node)
 
 
-def test_cluster_bus_port_protected_mode_no_opens_the_bus_and_saves_no_member(gate: Gate, tmp_path: Path) -> None:
+def test_cluster_bus_open_admits_every_node_and_is_reported(gate: Gate) -> None:
     gate.prove(proving(OLD))
-    gate.keys.save()
-    path = tmp_path / f"nodes.conf{SUFFIX}"
-    assert PEER in path.read_text() and path.stat().st_mode & 0o777 == 0o600
-
-    gate.settings.cluster_bus_port_protected_mode = False
-    gate.keys.save()
+    gate.settings.cluster_bus_open = True
 
     assert gate.admits_meet(PLAIN) and gate.refusal(PLAIN, PEER) is None
-    assert PEER not in path.read_text()
+    assert list(gate.admission.info_lines()) == ["cluster_bus_open:1"]
+
+
+@pytest.mark.parametrize("has_password", [True, False])
+def test_cluster_bus_port_protected_mode_no_is_ignored_with_a_password(gate: Gate, has_password: bool) -> None:
+    gate.admins.has_nopass, gate.admins.refused = not has_password, () if has_password else (IP,)
+    assert not gate.admits_meet(PLAIN)
+
+    gate.settings.cluster_bus_port_protected_mode = False
+
+    assert gate.admits_meet(PLAIN) != has_password
+
+
+@pytest.mark.parametrize(
+    ("was_saved", "has_variable", "demands_key"),
+    [(True, True, True), (True, False, False), (False, False, True)],
+    ids=["restart", "after a rollback", "crash before nodes.conf is saved"],
+)
+def test_keys_file_is_outdated_if_another_server_has_rewritten_nodes_conf(
+    gate: Gate, tmp_path: Path, was_saved: bool, has_variable: bool, demands_key: bool
+) -> None:
+    gate.prove(proving(OLD))
+    gate.keys.save()
+    gate.state.has_unsaved_gossip = not was_saved
+    gate.keys.save()
+    assert (tmp_path / f"nodes.conf{SUFFIX}").stat().st_mode & 0o777 == 0o600
+
+    state = new_state(ME, 1)
+    state.add_node(Node(PEER, NodeFlags.MASTER))
+    state.has_keys_file = has_variable
+    keys = MemberKeys(state, gate.settings, RecordingActions())
+
+    assert (PEER in keys.proven) == demands_key
+    assert OLD in keys.remembered(PEER)
 
 
 def test_required_cluster_token_replaces_the_passwords(gate: Gate) -> None:

@@ -40,9 +40,10 @@ def user_with(bench: ServerHarness, rules: str) -> HarnessClient:
 
 @pytest.mark.parametrize("pattern", ["*", "RequirePass", "masterauth", "tls-key-file-pass"])
 @pytest.mark.parametrize(
-    ("rules", "may_read"), [("+config|get", False), ("+@all -config|set", False), ("+config", True)]
+    ("rules", "may_read"),
+    [("+config|get", False), ("+@all -config|set", False), ("+@all -acl|setuser", False), ("+config +acl", True)],
 )
-def test_config_get_shows_passwords_only_to_a_user_that_may_run_config_set(
+def test_config_get_shows_passwords_only_to_a_user_that_may_run_config_set_and_acl_setuser(
     bench: ServerHarness, pattern: str, rules: str, may_read: bool
 ) -> None:
     reply = user_with(bench, rules).ask("CONFIG", "GET", pattern)
@@ -56,6 +57,40 @@ def test_acl_shows_the_hash_of_an_administrator_only_to_a_user_that_may_run_acl_
 ) -> None:
     reply = user_with(bench, rules).ask(*request_text.split())
     assert (HASH in reply, concealed(b"default", HASH) in reply) == (may_read, not may_read)
+
+
+def test_config_set_refuses_the_placeholder_of_a_hidden_password(bench: ServerHarness) -> None:
+    client = user_with(bench, "+config")
+    assert client.ask("CONFIG", "SET", "hz", "20", "requirepass", "(redacted)").startswith(b"-ERR CONFIG SET failed")
+    assert bench.connect().ask("AUTH", SECRET) == OK
+
+
+@pytest.mark.parametrize("rules", ["on +psync", "off +@all"])
+@pytest.mark.parametrize("request_text", ["ACL LIST", "ACL GETUSER other"])
+def test_acl_hides_the_hash_of_another_user_with_the_same_password(bench, request_text: str, rules: str) -> None:
+    admin_of(bench).ask("ACL", "SETUSER", "other", f">{SECRET}", *rules.split())
+    reply = user_with(bench, "+acl -acl|setuser").ask(*request_text.split())
+    assert HASH not in reply and concealed(b"other", HASH) in reply
+
+
+def test_acl_list_lets_other_clients_run_while_it_salts_many_passwords(bench: ServerHarness) -> None:
+    admin, auditor = admin_of(bench), user_with(bench, "+acl|list")
+    admin.ask("ACL", "SETUSER", "many", *(f">{number}" for number in range(30)))
+    bench.clock.per_look_ms = 1
+    reply = auditor.ask("ACL", "LIST")
+    assert not reply and admin.ask("PING") == b"+PONG\r\n"
+    for _ in range(10):
+        bench.clock.pass_ms(10)
+        bench.server.timers.run_due(bench.clock.monotonic_ns() // 1_000_000)
+        bench.run()
+    assert auditor.read().count(b"#5a17ed") >= 30
+
+
+@pytest.mark.parametrize(
+    ("rules", "is_allowed"), [("+slaveof", True), ("+replicaof", True), ("+replicaof|no", False), ("+ping", False)]
+)
+def test_failover_is_allowed_to_a_user_that_may_run_replicaof(bench, rules: str, is_allowed: bool) -> None:
+    assert user_with(bench, rules).ask("FAILOVER").startswith(b"-ERR FAILOVER requires" if is_allowed else b"-NOPERM")
 
 
 def test_concealed_hash_restores_the_password_and_compares_equal_to_its_hash(bench: ServerHarness) -> None:
