@@ -62,6 +62,7 @@ def test_rotation_with_a_separate_masteruser_keeps_the_replica_able_to_log_in(mo
             assert main(shlex.split(step.replace("<new>", "new").replace("10.0.0.1:7000", master.address))) == 0
             assert master.call("CLIENT", "KILL", "TYPE", "replica") == 1
             eventually(lambda: b"user=replication" in master.call("CLIENT", "LIST", "TYPE", "replica"))
+        master.keeps_conf = True
         master.kill9()
         master.restart()
 

@@ -24,6 +24,21 @@ def times_removed(text: str) -> list[list[str]]:
     return sorted(line.split()[:4] + line.split()[6:7] + line.split()[8:] for line in text.splitlines())
 
 
+@pytest.mark.parametrize("no_failover", [False, True])
+def test_redis_drops_keys_file_from_our_file_even_if_the_cluster_does_not_change(no_failover: bool) -> None:
+    with RealRedis(cluster=True, cluster_replica_no_failover="yes" if no_failover else "no") as server:
+        server.stop()
+        state, path = new_state(ME, 1), server.directory / "nodes.conf"
+        state.myself.port, state.myself.bus_port, state.has_keys_file = server.port, server.bus_port, True
+        state.myself.flags |= NodeFlags.NOFAILOVER if no_failover else NodeFlags.MYSELF
+        path.write_text(format_nodes_conf(state))
+        assert parse(path.read_text(), 1).state.myself.flags == state.myself.flags
+
+        server.start()
+
+        eventually(lambda: "keysFile" not in path.read_text())
+
+
 def test_redis_starts_on_a_file_of_ours() -> None:
     with RealRedis(cluster=True, cluster_node_timeout=60_000) as server:  # Its peers do not exist.
         server.stop()

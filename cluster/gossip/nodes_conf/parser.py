@@ -14,7 +14,7 @@ import attrs
 from cluster.base.errors import ConfigError
 from cluster.base.resp.integers import atoll
 from cluster.gossip.nodes import BUS_PORT_INCREMENT, NO_FLAGS, Node, NodeFlags
-from cluster.gossip.nodes_conf.serializer import FLAG_NAMES, NO_FLAGS_NAME
+from cluster.gossip.nodes_conf.serializer import FLAG_NAMES, NO_FLAGS_NAME, flags_in_file
 from cluster.gossip.nodes_conf.variables import BY_NAME, RETIRED, Variable
 from cluster.gossip.state import ClusterState
 from cluster.gossip.wire.profiles import Profile, is_word
@@ -203,6 +203,7 @@ class _Reader:
         state.current_epoch, state.last_vote_epoch = self.epochs.values()
         for variable, value in self.variables.items():
             variable.set(state, value)
+        state.myself.flags = flags_in_file(state, state.myself)
         for replica, master in self.masters:
             state.set_replica_of(replica, master)
         for node, pieces in self.slots:
