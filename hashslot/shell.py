@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from cluster.admin.cluster_table import Member, Piece, Tone, draw
 from cluster.admin.errors import Refused, UsageError
 from cluster.base.shell_commands import Placeholder, shell_command
 from hashslot import background
@@ -286,8 +287,28 @@ def _show(console: Console, request: dict[str, Any], result: dict[str, Any], as_
         console.complain(
             "\n".join([*(f"[WARNING] {printable(text)}" for text in result["changes"]), _restart_hint(result)])
         )
-    for line in lines_of(request, result, as_json=as_json):
-        console.line(line)
+    if as_json or request["do"] in ("down", "record") or not show_as_table(console, result):
+        for line in lines_of(request, result, as_json=as_json):
+            console.line(line)
+
+
+def show_as_table(console: Console, status: dict[str, Any]) -> bool:
+    """Draw a cluster with the CLI's table, if the console has the brief format. Return whether it did."""
+    if not console.is_brief or status.get("kind") != "cluster" or not all("id" in node for node in status["nodes"]):
+        return False
+    console.table(draw(list(map(_member, status["nodes"])), console.width))
+    return True
+
+
+def _member(node: dict[str, Any]) -> Member:
+    ranges = [word.partition("-") for word in node["slots"].split() if word[0] != "["]
+    state = Piece("running", Tone.GOOD)
+    if node["state"] != "running":
+        state = Piece(node["state"], Tone.BAD)
+    elif node["link"] != "connected":
+        state = Piece({"fail": "failed", "fail?": "suspected"}.get(node["link"], node["link"]), Tone.BAD)
+    slots = [(int(first), int(last or first)) for first, _, last in ranges]
+    return Member(node["address"], node["id"], node["master_id"], slots, state=state)
 
 
 def runner_of(name: str) -> Callable[[Context, argparse.Namespace], bool]:

@@ -99,7 +99,7 @@ class Cluster:
 
     def proofs(self) -> int:
         """Return how often a replica has had the proof that crash detection needs."""
-        return sum(container.log().count("It is whole: True") for container in self.space.containers())
+        return sum(container.log().count("This replica has all of its writes") for container in self.space.containers())
 
     def numbers_in(self, key: str) -> set[int]:
         return set(map(int, self.cli(self.ports[0], "-c", "LRANGE", key, "0", "-1").split()))

@@ -106,6 +106,8 @@ def test_a_cluster_has_the_metrics_of_the_rules_and_the_manual() -> None:
         master, replica = cluster.nodes
         found = compare_with_exporter(master)
         master.call("FT.CREATE", "index", "SCHEMA", "title", "TEXT")
+        with master.raw() as client:
+            client.ask("GET")  # There is no series of errors before the first one.
         found |= scrape(master) | scrape(replica)
     secure = OurNode(
         cluster=True,

@@ -17,7 +17,7 @@ from tests.support.simulated_members import (
 def test_an_operator_ends_the_wait_before_a_stop(order: str) -> None:
     world = formed(3, 2, cluster_stop_wait=60)
     node = world.nodes[0]
-    perform(world, "kill node2; terminate node0; expect-log node0 'Serving on before the stop' 2000")
+    perform(world, "kill node2; terminate node0; expect-log node0 'Delaying the shutdown' 2000")
     stopping = node.server.stopping
     assert stopping.serves_until_ms - 60_000 == stopping.requested_ms
 

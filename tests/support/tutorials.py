@@ -6,14 +6,17 @@ NAME.py`` is a file to save. Other blocks are not typed.
 Only these may differ: node ids, dates, durations, the order of voters, and the width of columns. An id stands for the
 same node throughout a page. ``…`` stands for any lines, or for any text within a line.
 
-A command that only looks is repeated until its output matches, as a reader looks again after a second.
+``redis-cluster-cli`` writes to a terminal without colours or progress bars, as for a reader. A command that only
+looks is repeated until its output matches, as a reader looks again after a second.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
+import pty
 import re
+import select
 import shlex
 import shutil
 import signal
@@ -39,7 +42,8 @@ _FOR_A_BUSY_MACHINE: Final = {
 }
 _BLOCK: Final = re.compile(r"^```(?:console\n|python\n# (\S+\.py)\n)(.*?)^```$", re.M | re.S)
 _COMMAND: Final = re.compile(r"^\$ ((?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", re.M)
-_ONLY_LOOKS: Final = re.compile(r"-status$| history | get | dbsize$| role$")
+_ONLY_LOOKS: Final = re.compile(r"-status$| history | status | get | dbsize$| role$")
+_OF_THE_CLI: Final = re.compile(r"(\.venv/bin/)?redis-cluster-cli (?!run )")
 _ID: Final = re.compile(r"\b[0-9a-f]{8}\b")
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\d [\d:.]{12}|\d+\.\d+(?= ?s\b| seconds)|(?<=s) \(\d:\d\d:\d\d\)")
 _OF_THE_TEST_RUN: Final = re.compile(r"MAKE\w+|MFLAGS|PYTEST_\w+|CI|BUILD_NUMBER|COLUMNS")
@@ -99,6 +103,21 @@ class Terminal:
         """Return the text of a page or file as this terminal needs it."""
         return text
 
+    def run_on_terminal(self, command: str) -> subprocess.CompletedProcess[str]:
+        """Do the same as ``run``, with a pseudo-terminal of 80 columns as the output."""
+        ours, theirs = pty.openpty()
+        words, text = ["bash", "-c", self.adapt(command)], b""
+        environment = {**self.environment, "TERM": "dumb", "COLUMNS": "80"}
+        with subprocess.Popen(
+            words, cwd=self.directory, env=environment, stdin=subprocess.DEVNULL, stdout=theirs, stderr=theirs
+        ) as process:
+            os.close(theirs)
+            with contextlib.suppress(OSError), open(ours, "rb", buffering=0) as screen:  # Linux ends it with EIO.
+                while select.select([screen], [], [], _TIMEOUT_S)[0] and (piece := screen.read(4096)):
+                    text += piece
+            process.wait(_TIMEOUT_S)
+        return subprocess.CompletedProcess(words, process.returncode, text.decode().replace("\r\n", "\n"))
+
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
         """Run a command line of a page. ``stdout`` has both of its outputs."""
         command = re.sub("^redis-cli ", "redis-cli --no-raw ", command)  # It prints so on a terminal.
@@ -114,11 +133,11 @@ class Terminal:
             check=False,
         )
 
-    def check(self, command: str, shown: str) -> None:
+    def check(self, command: str, shown: str, *, on_terminal: bool = False) -> None:
         """Run a command, and fail unless it prints ``shown``."""
 
         def attempt() -> bool:
-            done = self.run(command)
+            done = self.run_on_terminal(command) if on_terminal else self.run(command)
             story = f"$ {command}\n{done.stdout}(exit status {done.returncode})\nThe page shows:\n{self.adapt(shown)}"
             assert matches(self.adapt(shown), done.stdout, self._ids), story
             assert bool(done.returncode) == ("FAILED" in shown), story
@@ -139,7 +158,7 @@ class Terminal:
                 continue
             assert text.startswith("$ "), text
             for command, shown in _COMMAND.findall(text):
-                self.check(command, shown)
+                self.check(command, shown, on_terminal=bool(_OF_THE_CLI.match(command)))
 
 
 class NodeTerminal(Terminal):

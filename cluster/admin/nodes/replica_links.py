@@ -153,6 +153,12 @@ def require_no_obstacles(pairs: Iterable[tuple[ClusterNode, ClusterNode]], outco
             raise Refused(f"[ERR] {_describe(replica, master, cause)}. {outcome}.", hint * ("masterauth" in cause))
 
 
+def link_warnings(view: ClusterView) -> list[str]:
+    """Describe the links that are open now, but could not be opened again with the present settings."""
+    causes = ((pair, sync_obstacle(*map(_read_access, pair))) for pair in replica_pairs(view))
+    return [f"{_describe(*pair, cause)}." for pair, cause in causes if cause]
+
+
 def require_logins_with(view: ClusterView, values: Mapping[str, str]) -> None:
     """Raise Refused if these values on all nodes would keep a replica from logging in.
 

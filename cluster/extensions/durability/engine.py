@@ -353,7 +353,7 @@ class Durability:
         ctx = self._ctx
         if objection := self._election.later_owners.objection():
             if objection != self._objection:
-                self.shard.log(f"I do not defend my slots, because {objection}")
+                self.shard.log(f"another node claims my slots, and I do not contest that, because {objection}")
             self._objection, self._defended_ms = objection, ctx.now_ms
         elif self.commits.has_majority_since(max(outbid_ms, ctx.now_ms - max(OUTBID_MS, ctx.node_timeout_ms // 2))):
             self._outbid_ms, self._defended_ms = None, ctx.now_ms

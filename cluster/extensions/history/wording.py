@@ -9,7 +9,7 @@ from cluster.extensions.history.events import Event, EventKind
 from cluster.gossip.extensions.causes import Cause, Loss
 
 CAUSES: Final = {
-    Cause.UNKNOWN: "not known (no reachable node saw the master fail or stop, which suggests a command)",
+    Cause.UNKNOWN: "not known (probably a command, because no reachable node saw the master fail or stop)",
     Cause.CRASH: "crash (the master's connections ended)",
     Cause.SILENCE: "silence (the master hung or was unreachable)",
     Cause.UNRESPONSIVE_MACHINE: "unresponsive host (the master's host was off, frozen or unreachable)",
@@ -30,7 +30,7 @@ _ABSENCES: Final = {
     Cause.SHUTDOWN: "it was shut down",
 }
 _LOSSES: Final = {
-    Loss.POSSIBLE: "not known (only a former master that returns without a restart can count them)",
+    Loss.POSSIBLE: "not known (the former master has restarted, or has not returned)",
     Loss.NONE_DURABLE: "none of the clients with CLIENT DURABLE ON",
     Loss.INCOMPLETE_COPY: "all that the new master lacked, because its full sync was incomplete",
     Loss.SINCE_BACKUP: "all since the backup",

@@ -77,7 +77,7 @@ class ShutdownDelay:
             ctx.log(LogLevel.WARNING, f"cluster-stop-wait has expired. Shutting down although {reason}.")
             reason = ""
         elif reason and reason != self.reason:
-            ctx.log(LogLevel.WARNING, f"Serving on before the stop: {reason}. The limit is {limit_s} seconds.")
+            ctx.log(LogLevel.WARNING, f"Delaying the shutdown: {reason}. The limit is {limit_s} seconds.")
         self.reason = reason
         ctx.state.myself.waits_to_stop = bool(reason) or self.is_cluster_shutdown
         # A PONG that reaches a closed socket resets the connection, which can discard this node's last message.

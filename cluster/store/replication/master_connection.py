@@ -86,12 +86,21 @@ class MasterConnection:
         required = self._replication.state.required_replid
         for action in () if required is None else actions:
             if isinstance(action, ContinueStream | ExpectSnapshot) and (not required or action.replid != required):
-                return [Log("notice", "This server is not known as the elected master of the durable shard."), GiveUp()]
+                return [
+                    Log(
+                        "notice",
+                        "Not syncing, because that node is not known as the elected master of the durable shard.",
+                    ),
+                    GiveUp(),
+                ]
         if (
             any(isinstance(each, ExpectSnapshot) for each in actions)
             and self._replication.server_view.is_master_unconfirmed()
         ):
-            return [Log("notice", "Keeping my data until my master answers on the cluster bus."), GiveUp()]
+            return [
+                Log("notice", "Not syncing until my master answers on the cluster bus, so that my data stays."),
+                GiveUp(),
+            ]
         return actions
 
     def show_progress(self) -> None:
@@ -186,7 +195,8 @@ class MasterConnection:
             return
         is_applied = state.master.applied_offset == state.master.read_offset and not state.failed_command
         state.whole_stream_run_id = run_id if in_order and is_applied else None
-        text = f"The master's stream has ended. It is whole: {state.has_whole_stream}"
+        verdict = "has all of its writes" if state.has_whole_stream else "may lack its last writes"
+        text = f"The master has closed the replication link. This replica {verdict}."
         self._replication.effects.append(Log("notice", text))
 
     def _log(self, text: str) -> None:

@@ -112,4 +112,6 @@ def test_stalled_replica_of_a_killed_master_has_no_proof_of_a_whole_stream() -> 
         link_is(replica, "down")
 
         assert replica.call("DBSIZE") < 200
-        assert "It is whole: False" in replica.log_text() and "replica_has_whole_stream" not in replication(replica)
+        assert "may lack its last writes" in replica.log_text() and "replica_has_whole_stream" not in replication(
+            replica
+        )
