@@ -7,7 +7,7 @@ Start at server.py. ``Server`` holds all components of a node. Components and ha
 * Timers, and threads for blocking I/O: timers.py, threads.py.
 * Requests: clients/ (sockets), execution/ (checks and dispatch), tls/, plain/ (the port for standalone clients).
 * Engine adapters: cluster_mode.py, bootstrap.py, replication/, migration/, durable/, sharing/, sentinel/.
-* Requests to other nodes, as for cluster-wide search: peer_requests.py.
+* Requests to other nodes, as for cluster-wide search: peer_requests.py. The password for each peer: logins.py.
 * Data: persistence/, memory/, data_set/ (its start, replacement and safety snapshots).
 * Operations: config/, process/, monitoring/, metrics/.
 * DEBUG FAULT: faults/.

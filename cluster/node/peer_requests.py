@@ -5,9 +5,6 @@ A connection carries one request at a time. After an error or a cancellation it 
 Each node has two lanes with their own connection limits. The express lane is for requests that the node answers
 quickly, so that they do not queue behind slow ones.
 
-Connections authenticate with the replication credentials. Without those they use ``requirepass``, but only on one
-machine or for a member that has authenticated on the bus. Another one could have joined to learn the password.
-
 Units: monotonic ms.
 """
 
@@ -21,7 +18,7 @@ import trio
 
 from cluster.base import clock
 from cluster.base.errors import reason_of
-from cluster.base.settings import encode_text
+from cluster.node.logins import Peer, Purpose, auth_commands
 from cluster.node.replication.peer_commands import PeerConnection, Reply
 
 if TYPE_CHECKING:
@@ -84,15 +81,17 @@ class PeerRequests:
             self._unfinished[lane] -= 1
 
     async def _exchange(self, address: tuple[str, int], words: Sequence[bytes]) -> Reply:
-        server, commands = self._server, [words]
+        server = self._server
         if idle := self._idle.get(address):
             connection = idle.pop()
         else:
-            connection = await PeerConnection.open(server, *address, uses_tls=server.settings.tls_cluster)
-            commands[:0] = self.further_login(*address)
+            logins = auth_commands(server, Purpose.REQUEST, Peer(*address))
+            connection = await PeerConnection.open(
+                server, *address, uses_tls=server.settings.tls_cluster, logins=logins
+            )
         reply: Reply = ConnectionError()
         try:
-            reply = (await connection.ask(*commands))[-1]
+            reply = (await connection.ask(words))[-1]
         finally:
             if isinstance(reply, Exception):
                 connection.close()
@@ -101,23 +100,6 @@ class PeerRequests:
                     server.timers.call_at(clock.monotonic_ms() + IDLE_MS, lambda: self._close_idle(address))
                 self._idle[address].append(connection)
         return reply
-
-    def further_login(self, host: str, port: int) -> list[Sequence[bytes]]:
-        """Return the login with ``requirepass`` for a new connection, if that of replication does not apply."""
-        if self._server.acl_adapter.login_commands(host, port) or not self._may_send_password(host, port):
-            return []
-        return [(b"AUTH", encode_text(self._server.settings.requirepass))]
-
-    def _may_send_password(self, host: str, port: int) -> bool:
-        settings, state, bus = self._server.settings, self._server.cluster, self._server.bus
-        if not settings.requirepass:
-            return False
-        if all(bound.removeprefix("-").startswith("127.") or bound in ("::1", "-::1") for bound in settings.bind):
-            return True
-        if state is None or bus is None:
-            return False
-        there = (node for node in state.nodes.values() if node.ip == host and port in (node.port, node.second_port))
-        return any(bus.admission.has_proved(node.node_id) for node in there)
 
     def _close_idle(self, address: tuple[str, int]) -> None:
         for connection in self._idle.pop(address, ()):

@@ -92,19 +92,6 @@ class AclAdapter:
             self._acl.remove(name)
         return reply
 
-    def login_at(self, host: str, port: int) -> tuple[bytes, bytes]:
-        """Return the user and the password with which this server logs in at another. Both can be empty."""
-        sharing, settings = self._server.sharing, self._server.settings
-        own = None if sharing is None or sharing.users is None else sharing.users.login_at(host, port)
-        return own or (encode_text(settings.masteruser), encode_text(settings.masterauth))
-
-    def login_commands(self, host: str, port: int) -> list[tuple[bytes, ...]]:
-        """Return the AUTH for another server, if this one has a password for it."""
-        user, password = self.login_at(host, port)
-        if not password:
-            return []
-        return [(b"AUTH", user, password)] if user else [(b"AUTH", password)]
-
     # Clients ------------------------------------------------------------------------------------------------
 
     def _rules_changed(self, user: User, before: User) -> None:

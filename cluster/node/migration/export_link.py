@@ -25,6 +25,7 @@ from cluster.base import clock
 from cluster.base.machine import MACHINE
 from cluster.base.resp.replies import INCOMPLETE, LINE_BYTES_MAX, InvalidReply, ReplyReader
 from cluster.gossip.transport.connecting import open_connection
+from cluster.node.logins import Peer, Purpose, auth_commands
 from cluster.node.migration.byte_queue import ByteQueue
 from cluster.node.migration.libraries import ask_for_libraries, commands_for, conflict_with
 from cluster.node.migration.slot_writes import SlotWrites
@@ -290,7 +291,7 @@ class _Connection:
         self._socket, self._address = sock, (node.ip, port)
         server.reactor.watch(sock.fileno(), self._read)
         self.link.heard_ms = clock.monotonic_ms()
-        if login := server.acl_adapter.login_commands(node.ip, port):
+        if login := auth_commands(server, Purpose.REPLICATION, Peer(node.ip, port)):
             self._ready.add(encode_command(login[0]))
         else:
             self.link.is_connected = True

@@ -10,6 +10,7 @@ from cluster.base.machine import MACHINE
 from cluster.base.resp.info_text import parse_info
 from cluster.base.resp.replies import INCOMPLETE, REPLY_BYTES_MAX, InvalidReply, ReplyReader
 from cluster.gossip.transport.connecting import open_connection
+from cluster.node.logins import Peer, Purpose, auth_commands
 from cluster.node.tls.context import encrypt_link
 from cluster.store.replication.unit_encoding import encode_command
 
@@ -37,12 +38,14 @@ class PeerConnection:
         cls, server: Server, host: str, port: int, *, uses_tls: bool, logins: Sequence[Sequence[bytes]] | None = None
     ) -> Self:
         """Connect and log in: with these commands, or by default as for replication."""
+        if logins is None:
+            logins = auth_commands(server, Purpose.REPLICATION, Peer(host, port))
         sock = await open_connection(host, port, server.settings.bind_source_addr)
         if uses_tls:
             sock = await encrypt_link(server, sock, peer=(host, port))
         connection = cls(server, sock)
         try:
-            await connection.ask(*(server.acl_adapter.login_commands(host, port) if logins is None else logins))
+            await connection.ask(*logins)
         except BaseException:
             connection.close()
             raise

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from cluster.base.errors import CommandError
-from cluster.base.settings import encode_text
+from cluster.node.logins import Peer, Purpose, auth_commands
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.store.persistence.added_types import ADDED_TYPES, AddedType, added_type_of, met_types, types_in_info
 from cluster.store.replication import foreign_commands
@@ -134,28 +134,19 @@ class ReplicaTypes:
     async def _query_modules(self, replica: Session, announced: Announcement) -> None:
         server, info = self._server, None
         address = peer_ip(replica.address), announced.listening_port  # An announced address could be anybody's.
+        logins = auth_commands(server, Purpose.MODULE_QUERY, Peer(*address, user=replica.user))
         try:
             with trio.move_on_after(QUERY_TIMEOUT_MS / 1000):
                 uses_tls = server.settings.tls_replication
                 with await PeerConnection.open(server, *address, uses_tls=uses_tls, logins=()) as link:
                     questions = (b"INFO", b"replication"), (b"INFO", b"server"), (b"INFO", b"modules")
-                    *_, role, identity, modules = await link.ask(*self._logins(replica), *questions)
+                    *_, role, identity, modules = await link.ask(*logins, *questions)
                     info = None if is_another_server(role, identity, server.run_id) else modules
         except (OSError, OverflowError, ValueError):
             pass  # The refusals name the remedy.
         except Exception:
             server.report_exception()
         self.end_module_query(announced, info)
-
-    def _logins(self, replica: Session) -> list[tuple[bytes, ...]]:
-        """Return the credentials to try. They reveal only passwords of the user as which the replica is connected."""
-        settings = self._server.settings
-        logins = [(settings.requirepass,), (settings.masteruser or "default", settings.masterauth)]
-        return [
-            (b"AUTH", *map(encode_text, login))
-            for login in logins
-            if login[-1] and not replica.user.nopass and replica.user.accepts_password(encode_text(login[-1]))
-        ]
 
     def _has_key_of(self, kind: AddedType) -> bool:
         databases = self._server.keyspace.databases

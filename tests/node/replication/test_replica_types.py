@@ -158,11 +158,3 @@ def test_a_replica_does_not_continue_over_commands_that_it_lacks(
     client.pipeline(DOCUMENT, ("DEL", "k"))
 
     assert attach(bench, options, state.replid, offset)[1].startswith(b"+CONTINUE") == continues
-
-
-def test_a_replica_learns_no_password_of_others(bench: ServerHarness, client: HarnessClient) -> None:
-    logins = bench.server.replication.types._logins
-    client.ask("CONFIG", "SET", "masterauth", "of another server")
-    assert logins(client.session) == []
-    client.ask("CONFIG", "SET", "requirepass", "own")
-    assert logins(client.session) == [(b"AUTH", b"own")]

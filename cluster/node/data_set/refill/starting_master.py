@@ -21,9 +21,9 @@ from cluster.base import clock
 from cluster.base.errors import RdbError, reason_of
 from cluster.base.net.hosts import parse_member
 from cluster.base.resp.info_text import parse_info, safe_item
-from cluster.base.settings import encode_text
 from cluster.node.data_set.records.known_replicas import KnownReplicas
 from cluster.node.data_set.refill.download import download
+from cluster.node.logins import Peer, Purpose, auth_commands
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.store.replication.data_files import DataFiles, Provenance
 from cluster.store.replication.link import PING_WITH_DATA
@@ -234,13 +234,9 @@ class Refill:
         return parse_report(fields, self._server.settings.maxmemory)
 
     async def _open(self, address: Address) -> PeerConnection:
-        """Connect and log in. ``requirepass`` goes only to a replica that has it already."""
         server, settings = self._server, self._server.settings
-        # The login of a node with shared users does not work yet, because only the bus makes it known.
-        user, password = settings.masteruser, settings.masterauth
-        if not password and (self.replicas.addresses.get(address) or (server.cluster and settings.shares_users)):
-            user, password = "", settings.requirepass
-        logins = [(b"AUTH", encode_text(user or "default"), encode_text(password))] if password else []
+        peer = Peer(*address, has_requirepass=self.replicas.addresses.get(address, False))
+        logins = auth_commands(server, Purpose.REFILL, peer)
         with trio.move_on_after(ANSWER_S):
             return await PeerConnection.open(server, *address, uses_tls=settings.tls_replication, logins=logins)
         raise TimeoutError("it does not answer")

@@ -14,6 +14,7 @@ import trio
 
 from cluster.base import clock
 from cluster.base.machine import MACHINE
+from cluster.node.logins import Peer, Purpose, auth_commands
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.slots.hashing import key_slot
 from cluster.store.persistence.rdb_entries import Entry, EntryParser
@@ -77,9 +78,10 @@ class Comparison(contextlib.ExitStack):
 
     async def _connect(self, master: Node) -> None:
         server = self._server
-        link = await PeerConnection.open(server, master.ip, master.port, uses_tls=server.settings.tls_cluster)
+        uses_tls = server.settings.tls_cluster
+        logins = auth_commands(server, Purpose.REQUEST, Peer(master.ip, master.port))
+        link = await PeerConnection.open(server, master.ip, master.port, uses_tls=uses_tls, logins=logins)
         self._links[master.node_id] = self.enter_context(link)
-        await link.ask(*server.peer_requests.further_login(master.ip, master.port))
 
     async def _ask(self, master: Node, entries: list[Entry]) -> int:
         commands: list[Sequence[bytes]] = []
