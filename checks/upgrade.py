@@ -6,7 +6,8 @@
 One of three ordinary shards gets a new master, and slots move between the two versions in both directions. Then
 `rolling-restart` upgrades all nodes. No acknowledged write, key or user may be lost, and `doctor` must tell the
 versions apart. They do so again with a password, which must cause no further failover, and must close the bus at the
-end. Then checks.chaos upgrades a durable shard, once with the replicas first and once with the master first.
+end, and a third time with shared users too, which both versions change meanwhile. Then checks.chaos upgrades a durable
+shard, once with the replicas first and once with the master first.
 """
 
 from __future__ import annotations
@@ -53,11 +54,13 @@ WRITE, READ = 0, 1
 class UpgradedCluster(ClusterFixture):
     """A cluster that begins with the sources of another release."""
 
-    def __init__(self, sources: Path, password: str) -> None:
+    def __init__(self, sources: Path, password: str, shares_users: bool) -> None:
         super().__init__(masters=0)
         self.masters, self.replicas = SHARDS, 1
         self._login = ("-a", password) if password else ()
         directives: dict[str, Any] = {"save": "3600 1", "user": "app on >secret ~* +@all -@admin"}
+        if shares_users:  # The second line opens the bus of 0.9.
+            directives |= {"cluster_share_users": "yes", "cluster_bus_port_protected_mode": "no"}
         for _ in range(2 * SHARDS):
             node = Member(cluster=True, password=password, repl_diskless_sync_delay=0, **directives)
             node.sources = sources
@@ -120,10 +123,10 @@ def _faults_of_the_bus(cluster: UpgradedCluster) -> Iterator[str]:
             yield "a node without the password has joined"
 
 
-def upgrade_ordinary_shards(sources: Path, password: str = "") -> list[str]:
+def upgrade_ordinary_shards(sources: Path, password: str = "", *, shares_users: bool = False) -> list[str]:
     """Upgrade a cluster shard by shard, and return the faults."""
-    faults = []
-    with UpgradedCluster(sources, password) as cluster:
+    faults, users = [], {b"app"}
+    with UpgradedCluster(sources, password, shares_users) as cluster:
         cluster.prevent_failovers().each(lambda node: node.call("CONFIG", "REWRITE"))
         masters, replicas = cluster.nodes[:SHARDS], cluster.nodes[SHARDS:]
         ports = [node.port for node in cluster.nodes]
@@ -137,6 +140,9 @@ def upgrade_ordinary_shards(sources: Path, password: str = "") -> list[str]:
                 cluster.wait_ok()
                 if not cluster.has_mixed_versions():
                     faults.append("doctor does not tell the versions apart")
+                for user, node in {b"of-old": masters[1], b"of-new": replicas[0]}.items() if shares_users else ():
+                    node.call("ACL", "SETUSER", user, "on", ">secret")
+                    users.add(user)
                 cluster.promote(replicas[0])
                 cluster.move_slots(replicas[0], masters[1])
                 cluster.move_slots(masters[2], replicas[0])
@@ -150,8 +156,8 @@ def upgrade_ordinary_shards(sources: Path, password: str = "") -> list[str]:
         if cluster.has_mixed_versions():
             faults.append("doctor finds different versions after the upgrade")
         for node in cluster.nodes:
-            if b"app" not in node.call("ACL", "USERS"):
-                faults.append(f"{node} has lost its user")
+            if not users.issubset(node.call("ACL", "USERS")):
+                faults.append(f"{node} has lost a user")
             if "Traceback" in node.log_text():
                 faults.append(f"{node} has logged an exception")
         if [node for node in cluster.nodes if cluster.is_master(node)] != [*masters[1:], replicas[0]]:
@@ -159,7 +165,7 @@ def upgrade_ordinary_shards(sources: Path, password: str = "") -> list[str]:
         if password:
             faults += _faults_of_the_bus(cluster)
     account = writer.account
-    name = "with a password" if password else "ordinary shards"
+    name = "with shared users" if shares_users else "with a password" if password else "ordinary shards"
     print(f"{name}: {account.writes:,} writes, longest wait {account.longest_gap:.1f} s, {len(faults)} faults")
     return faults
 
@@ -182,6 +188,7 @@ def main(arguments: list[str]) -> int:
     options = parser.parse_args(arguments)
     with contextlib.nullcontext(options.sources.resolve()) if options.sources else last_release() as sources:
         faults = upgrade_ordinary_shards(sources) + upgrade_ordinary_shards(sources, PASSWORD)
+        faults += upgrade_ordinary_shards(sources, PASSWORD, shares_users=True)
         for fault in faults[:10]:
             print(f"  {fault}")
         durable = ["--upgrade-from", str(sources)]
