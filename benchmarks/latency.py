@@ -152,7 +152,7 @@ def _after_restart(stack: ExitStack, kind: Kind, _keys: int) -> Turn:
             connect = partial(eventually, master.raw, interval=0.001, ignore=(OSError,))
             lanes = [Lane(opened.enter_context(connect()), _SET_AND_WAIT, 2) for _ in range(POOL_SIZE)]
             master.wait_ready()
-            in_sync(master, replica)
+            eventually(lambda: lanes[0].sender.call("SET", "{a}", 1) and lanes[0].sender.call("WAIT", 1, 100))
             return _timed(lanes)()
 
     return turn
@@ -222,7 +222,8 @@ def _during_full_sync(stack: ExitStack, kind: Kind, keys: int) -> Turn:
 def _during_migration(stack: ExitStack, kind: Kind, keys: int) -> Turn:
     """Half of the keys leave the node that gets the requests, and return."""
     master = _shard(stack, kind, keys, replicas=0).nodes[0]
-    other = stack.enter_context(make_server(kind, cluster=True, cluster_node_timeout=60_000))
+    stays_master = {"cluster_node_timeout": 60_000, "cluster_allow_replica_migration": "no"}
+    other = stack.enter_context(make_server(kind, cluster=True, **stays_master))
     meet(master, other)
     eventually(lambda: other.cluster_info()["cluster_state"] == "ok")
 
@@ -235,7 +236,7 @@ def _during_migration(stack: ExitStack, kind: Kind, keys: int) -> Turn:
         for source, target in ((master, other), (other, master)):
             slots = "SLOTSRANGE", 0, _LAST_MOVED_SLOT
             source.call("CLUSTER", "MIGRATESLOTS", *slots, "NODE", target.call("CLUSTER", "MYID"))
-            eventually(partial(is_done, source), interval=_POLL_SECONDS)
+            eventually(partial(is_done, source), interval=_POLL_SECONDS, ignore=())
 
     return _during(_pool(stack, master, _SET), there_and_back)
 

@@ -15,11 +15,11 @@ from typing import Final, final
 SHORT_REQUESTS_MAX: Final = 8
 SHORT_INPUT_BYTES_MAX: Final = 4 * 1024
 """A client counts as a batch client if its last read had more requests or more bytes than these limits."""
-_SHARE_DIVISOR: Final = 16
-"""Short requests that go first get a sixteenth of the time that pipelines get."""
+_SHARE_DIVISOR: Final = 11
+"""Short requests that go first get a twelfth of the node's time, which leaves over nine tenths to the pipelines."""
 _CREDIT_NS_MAX: Final = 4_000_000
 _DEBT_NS_MAX: Final = 50_000_000
-"""One slow command, or a pause of the process, costs the priority for at most sixteen times this long."""
+"""One slow command, or a pause of the process, costs the priority for at most eleven times this long."""
 
 
 @final
