@@ -37,6 +37,7 @@ TESTS: Final = {
     "cluster/extensions/durability/takeover.py": ["tests/extensions/durability/test_takeover_steps.py"],
     "cluster/extensions/durability/takeover_cases.py": ["tests/extensions/durability/test_takeover_cases.py"],
     "cluster/failover/extensions/declared_restore.py": ["tests/failover/extensions/test_declared_restore.py"],
+    "cluster/store/recovery/start_plan.py": ["tests/store/recovery/test_start_plan.py"],
     "cluster/store/replication/refill.py": ["tests/store/replication/test_refill.py"],
     "cluster/slots/exports.py": [f"tests/slots/test_{name}.py" for name in ("exports", "export_steps", "stale_files")],
     "cluster/slots/imports.py": [f"tests/slots/test_{name}.py" for name in ("imports", "import_steps", "stale_files")],

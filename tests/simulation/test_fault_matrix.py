@@ -7,7 +7,6 @@ import pytest
 from checks.fault_matrix import priorities, restarts, restores
 from checks.fault_matrix.families import FAMILIES, OK
 from checks.fault_matrix.lasting import Case
-from cluster.store.replication.refill import Search
 
 
 @pytest.mark.slow
@@ -54,7 +53,7 @@ def test_a_stale_replica_does_not_replace_a_master_that_has_stopped_with_it(end:
 
 @pytest.mark.ci
 def test_a_master_that_wipes_its_replica_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Search, "_is_ahead", lambda *_: False)
+    monkeypatch.setattr("cluster.store.replication.refill._is_ahead", lambda *_: False)
 
     assert restarts.Case("cluster 2 1 1", "snapshots", "in sync", "kill a", "together").run() == "WIPE"
 

@@ -58,7 +58,7 @@ def test_no_rule_reaches_the_servers_comparison_through_an_attribute() -> None:
 def test_a_master_with_older_keys_must_refill(topology: str, monkeypatch: pytest.MonkeyPatch) -> None:
     steps = f"{topology}; {OLD_SNAPSHOT}; kill node0; start node0; wait 1500"
     assert lost(steps) == set()
-    monkeypatch.setattr("cluster.store.replication.refill.Search._is_ahead", lambda *_: False)
+    monkeypatch.setattr("cluster.store.replication.refill._is_ahead", lambda *_: False)
 
     with pytest.raises(AssertionError, match=r"Best copy: node0 serves without the write .* which node1 holds"):
         lost(steps)

@@ -41,7 +41,7 @@ class DataLocks:
         self._settings = settings
         self._held: dict[_Lock, int] = {}
         """The descriptor of each lock."""
-        self._is_snapshot_requested = False
+        self._is_snapshot_requested = self._reads_aof = False
 
     def update(self) -> None:
         """Lock the files that the settings name. Raises ConfigError, and then keeps the former locks."""
@@ -52,6 +52,15 @@ class DataLocks:
         if not self._settings.appendonly:
             self._switch(self._wanted(owns_snapshot=True))
             self._is_snapshot_requested = True
+
+    def claim_aof(self) -> None:
+        """Prepare to load the append-only file although it is off. Raises ConfigError if another node writes it."""
+        self._reads_aof = True
+        self.update()
+
+    def release_aof(self) -> None:
+        self._reads_aof = False
+        self.update()
 
     def is_snapshot_shared(self) -> bool:
         """Return whether another running node has the same snapshot file."""
@@ -83,7 +92,7 @@ class DataLocks:
             return []
         snapshot = os.path.join(settings.dir, settings.dbfilename)
         locks = [_Lock(snapshot + _SUFFIX, not owns_snapshot, snapshot, "dbfilename")]
-        if settings.appendonly:
+        if settings.appendonly or self._reads_aof:
             directory, name = os.path.join(settings.dir, settings.appenddirname), settings.appendfilename
             locks.append(_Lock(f"{directory}.{name}{_SUFFIX}", False, os.path.join(directory, name), "appendfilename"))
         return locks

@@ -1,5 +1,6 @@
-"""The formats of the recovery files that a node writes and the CLI reads.
+"""What a start does with the files that it finds, and the formats of the files that help to recover data.
 
-safety_snapshots.py covers the snapshots taken before a node erases keys. lost_writes_file.py covers the writes lost in
-a failover. sidecars.py covers the files that describe the data files beside them.
+start_plan.py has the rules of a start, and file_records.py the records on which they rest, which sidecars.py reads and
+writes. safety_snapshots.py covers the snapshots taken before a node erases keys, and lost_writes_file.py the writes
+lost in a failover. The CLI reads those two.
 """

@@ -11,7 +11,7 @@ from cluster.store.replication.history import Order, ReplicationHistory, compare
 
 
 class Provenance(enum.Enum):
-    """How the loaded files relate to those that the node has left (node/data_set/records/own_files.py)."""
+    """How the loaded files relate to those that the node has left (store/recovery/start_plan.py)."""
 
     OWN = enum.auto()
     ROLLED_BACK = enum.auto()
@@ -42,7 +42,7 @@ class DataFiles:
     """A shutdown has left files, and not a crash. They may be gone by now."""
     is_empty: bool = False
     history: ReplicationHistory | None = None
-    """The history, or None if they have never had data. Only OwnFiles.preview sets the last three fields."""
+    """The history, or None if they have never had data."""
 
     @property
     def is_declared(self) -> bool:

@@ -1,9 +1,8 @@
-"""Finds out which data this node has loaded, and records what lets it compare that data with other nodes'.
+"""What a node records about its data, so that its next start can tell whose files it finds, and who has newer data.
 
-A start examines the files once, and describes them in one immutable value (cluster/store/replication/data_files.py).
-docs/how-it-works/master-restart.md has the rules that use it.
+docs/how-it-works/master-restart.md has the rules that use these records.
 
-* Which files were loaded: own_files.py (start here), file_digests.py.
+* Which files the node has left: own_files.py (start here), file_digests.py.
 * Who has newer data: history_tracker.py, and old_aof_record.py for an append-only file of Hashslot 0.9.
 * Whom a starting master asks for newer data: known_replicas.py.
 * Data that a node must keep: discarded_files.py, ignored_files.py.

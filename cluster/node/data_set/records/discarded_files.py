@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from cluster.base import clock
-from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
-from cluster.store.replication.data_files import Provenance
+from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot
+from cluster.store.recovery.start_plan import keep_if_replaced
 from cluster.store.replication.replica import ReplicaState
 
 if TYPE_CHECKING:
@@ -19,8 +19,6 @@ if TYPE_CHECKING:
 
 SETTLED_MS: Final = 60_000
 """The files of a master that has accepted writes have won after this time, even if no replica has synced from it."""
-_BACKUP: Final = SafetySnapshot("", Reason.BACKUP, is_proven=True)
-_PRECAUTION: Final = SafetySnapshot("", Reason.YIELDED, State.QUIET)
 
 
 class DiscardedFiles:
@@ -36,14 +34,9 @@ class DiscardedFiles:
         """Decide how the loaded files are kept if they lose."""
         server, cluster, loaded = self._server, self._server.cluster, self._server.data.own_files.loaded
         self._started_ms = clock.monotonic_ms()
-        if not server.replication.has_keys():
-            return
-        is_master = not server.loader.is_replica() and (cluster is None or cluster.rules.can_lose_data)
-        is_doubtful = loaded.was_copied or loaded.provenance is Provenance.UNKNOWN
-        if loaded.is_restored or (is_doubtful and is_master):
-            self._pending = _BACKUP
-        elif is_master:
-            self._pending = _PRECAUTION
+        if server.replication.has_keys():
+            is_master = not server.loader.is_replica() and (cluster is None or cluster.rules.can_lose_data)
+            self._pending = keep_if_replaced(loaded, is_ordinary_master=is_master, is_refill=False)
 
     @property
     def are_undecided(self) -> bool:
@@ -72,7 +65,11 @@ class DiscardedFiles:
 
     def process_ends(self) -> None:
         """Keep a backup that is about to lose, because the next start takes it for a replica's own files."""
-        if self._pending is _BACKUP and self._server.replication.state.is_replica:
+        if (
+            self._pending is not None
+            and self._pending.reason is Reason.BACKUP
+            and self._server.replication.state.is_replica
+        ):
             self.keep()
 
     def tick(self) -> None:

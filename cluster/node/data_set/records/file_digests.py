@@ -6,18 +6,20 @@ the beginning and its checksum at the end.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
-from collections.abc import Iterable
+import zlib
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from cluster.base.machine import MACHINE
+from cluster.store.recovery import sidecars
+from cluster.store.recovery.file_records import DIGEST_BYTES
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
 END_BYTES: Final = 4096
-DIGEST_BYTES: Final = 8
-NO_CONTENT: Final = hashlib.blake2b(digest_size=DIGEST_BYTES).hexdigest()
 _EDIT_OF_0_4: Final = b"hashslot-stop\x11aiekfihldkeidoncn", b"hashslot-stop\x11aaaaaaaaaaaaaaaaa"
 """Hashslot 0.4 changed this field of a snapshot at shutdown, and recorded the digest of the unchanged file."""
 
@@ -30,6 +32,26 @@ def aof_paths(server: Server) -> list[str]:
 
 def aof_sidecar_base(server: Server) -> str:
     return server.aof.directory.path(server.settings.appendfilename)
+
+
+def aof_base_by_name(server: Server) -> dict[str, str]:
+    """Return the base of the append-only file, if any, for :func:`inode_checksums`."""
+    directory = server.aof.directory
+    return {} if (base := directory.manifest.base) is None else {f"base{base.number}": directory.path(base.name)}
+
+
+def inode_checksums(record_base: str, files: Mapping[str, str]) -> dict[str, str]:
+    """Return checksums that a copy changes, for the record and for some files.
+
+    Each file has a name for its version, so that a save which the record has missed is not compared.
+    """
+    checksums = {}
+    for name, path in {"record": record_base + sidecars.FILES.suffix, **files}.items():
+        with contextlib.suppress(OSError):
+            status = MACHINE.files.stat(path)
+            modified_ns = 0 if name == "record" else status.st_mtime_ns
+            checksums[name] = f"{zlib.crc32(b'%d %d' % (status.st_ino, modified_ns)):x}"
+    return checksums
 
 
 def content_digest(paths: Iterable[str]) -> str:

@@ -4,6 +4,9 @@ A master writes it even without persistence. The name has the port, because serv
 nodes.conf says who the replicas are, and this file adds the rest.
 
     <CRC-32> <1 if Sentinels monitor the master> <replication id>:<offset>:<offset> ... <login>@<host>:<port> ...
+
+Each offset is one that a replica must have reached to refill a master without data. The word ``unfinished`` follows
+once for each start in a row that has ended during a refill.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from cluster.base.files.atomic_files import sync_directory
 from cluster.base.settings import encode_text
 from cluster.store.recovery import sidecars
 from cluster.store.replication.history import Span, parse_span
-from cluster.store.replication.refill import Address
+from cluster.store.replication.refill import FORGET_MS, Address, stale_after_ms
 from cluster.store.replication.replica import Announcement, ReplicaState, peer_ip
 
 if TYPE_CHECKING:
@@ -26,8 +29,7 @@ if TYPE_CHECKING:
 
 LISTED_MAX: Final = 16
 """The most replicas, and the most replication ids."""
-FORGET_MS: Final = 600_000
-"""A replica that has been absent for this long leaves the list, so that a start does not wait for it."""
+_UNFINISHED: Final = "unfinished"
 
 
 class KnownReplicas:
@@ -36,10 +38,14 @@ class KnownReplicas:
         self.addresses: dict[Address, bool] = {}
         """For each replica, whether it has logged in with ``requirepass``."""
         self.streams: list[Span] = []
-        """See :attr:`Search.streams`."""
+        """See :attr:`Master.streams`."""
         self.was_monitored = False
         self.unfinished = self._unfinished_at_start = 0
-        self._stale: set[tuple[Address, int]] = set()
+        self._heard_ms: dict[Address | str, int] = {}
+        """When this master, while it served, has last heard each replica. In a cluster, the keys are node ids."""
+        self._stale: set[Address | str] = set()
+        self._unchanged: object = None
+        """The version of the data when a replica became stale, until the next write."""
         self._was_replica, self._read_ms = False, clock.monotonic_ms()
         self._seen_ms: dict[Address, int] = {}
         self._written: tuple[str, list[object]] = ("", [])
@@ -47,7 +53,7 @@ class KnownReplicas:
     def read(self) -> None:
         words = sidecars.REPLICAS.read(self._base())
         self.was_monitored = words[:1] == ["1"]
-        self.unfinished = self._unfinished_at_start = words.count("unfinished")
+        self.unfinished = self._unfinished_at_start = words.count(_UNFINISHED)
         self.streams = [span for word in words if (span := parse_span(word)) is not None]
         for login, _, address in (word.partition("@") for word in words):
             host, _, port = address.rpartition(":")
@@ -55,13 +61,18 @@ class KnownReplicas:
                 self.addresses[host, int(port)] = login == "requirepass"
         self._seen_ms = dict.fromkeys(self.addresses, self._read_ms)
 
-    def note(self, client: Session, announced: Announcement) -> None:
-        """List a replica that is online, or that calls during the start."""
+    def note(self, client: Session) -> Address | None:
+        """List a replica that is online, or that calls during the start. Return its address if it is listed."""
+        announced = (
+            client.replica.announced if client.replica else self._server.replication.feed.announcement(client.id)
+        )
         address = _address_of(client, announced)
         is_valid = 0 < address[1] < 1 << 16 and address[0].split() == [address[0]] and len(address[0]) < 256
         has_room = address in self.addresses or len(self.addresses) < LISTED_MAX
         if is_valid and has_room and not announced.is_reader and self._is_trusted(client):
             self.addresses[address], self._seen_ms[address] = self._has_requirepass(client), clock.monotonic_ms()
+            return address
+        return None
 
     def _is_trusted(self, client: Session) -> bool:
         """Return whether a replica could replace this master's data, and learn ``masterauth``, anyway.
@@ -121,31 +132,54 @@ class KnownReplicas:
             self.streams = [Span.exactly(state.replid, 0)]
             self._keep_only(set())
         self._was_replica = state.is_replica
+        self._rule_out_stale()
         if not online and (state.is_replica or not self.addresses):
             return
-        for client, announced in online:
-            self.note(client, announced)
+        for client, _announced in online:
+            self.note(client)
         if online and (self.addresses or server.cluster) and all(span.replid != state.replid for span in self.streams):
             self.streams = [Span.exactly(state.replid, 0), *self.streams][:LISTED_MAX]
             self.was_monitored = False
         self.was_monitored |= server.replication.is_monitored()
-        self._rule_out_stale()
         is_final = server.data.refill.has_missed_data and server.replication.has_keys()
         since_ms = max(clock.monotonic_ms() - FORGET_MS, self._read_ms + 1 if is_final else 0)
         self._keep_only({address for address, seen_ms in self._seen_ms.items() if seen_ms >= since_ms})
 
     def _rule_out_stale(self) -> None:
-        """Record that a replica has missed writes for so long that it could not be elected.
+        """Record the present position when a replica becomes stale, and again after the next write.
 
-        Only the master knows this. A replica cannot tell a master that is down from one that it cannot reach.
+        The replica of an idle master has that position, so only the second record rules it out.
         """
-        settings, state, now_ms = self._server.settings, self._server.replication.state, clock.monotonic_ms()
-        factor = settings.cluster_replica_validity_factor
-        limit_ms = settings.repl_ping_replica_period * 1000 + settings.cluster_node_timeout * (factor + 1)
-        since_ms = now_ms - (min(limit_ms, FORGET_MS) if factor else FORGET_MS)
-        stale = {(address, seen_ms) for address, seen_ms in self._seen_ms.items() if seen_ms < since_ms}
-        if stale - self._stale and not self._server.data.history_tracker.is_as_loaded:
-            self.streams, self._stale = [Span.exactly(state.replid, state.last_write.offset)], stale
+        server, now_ms = self._server, clock.monotonic_ms()
+        if server.replication.state.is_replica or not self._is_used():
+            self._heard_ms.clear()
+            return
+        cluster, version = server.cluster, server.data.history_tracker.version
+        expected: set[Address | str] = {*(self.addresses if cluster is None else ())}
+        expected.update(node.node_id for node in (() if cluster is None else cluster.myself.replicas))
+        self._heard_ms = dict.fromkeys(expected, now_ms) | self._heard_ms
+        for client, announced in self._online():
+            name = _address_of(client, announced) if cluster is None else announced.node_id
+            if name in expected and client.replica is not None:
+                self._heard_ms[name] = client.replica.ack_ms  # A link stays open through a partition.
+        since_ms = now_ms - stale_after_ms(server.settings)
+        stale = {name for name, heard_ms in self._heard_ms.items() if heard_ms < since_ms}
+        if (is_new := bool(stale - self._stale)) or self._unchanged not in (None, version):
+            self._unchanged = version if is_new else None
+            self._record_position()
+        self._stale = stale
+        for name in stale - expected:
+            del self._heard_ms[name]
+
+    def _record_position(self) -> None:
+        """A replica that has every write has reached the last one, or the end of the stream under its present id."""
+        state = self._server.replication.state
+        if (position := self._server.data.history_tracker.present().position) is not None:
+            is_present = position.replid == state.replid
+            self.streams = (
+                [position] if is_present else [Span.exactly(state.replid, state.master_repl_offset), position]
+            )
+            self._write()
 
     def note_refill(self, *, is_finished: bool) -> None:
         """Count the refills that this process may not survive."""
@@ -163,9 +197,9 @@ class KnownReplicas:
     def _write(self) -> None:
         logins = {True: "requirepass", False: "masterauth"}
         replicas = [f"{logins[login]}@{host}:{port}" for (host, port), login in self.addresses.items()]
-        content = self._base(), [int(self.was_monitored), *self.streams, *replicas, *["unfinished"] * self.unfinished]
-        has_news = self.streams or self.unfinished or self._unfinished_at_start or self._written[0]
-        if has_news and content != self._written and self._is_used():
+        content = self._base(), [int(self.was_monitored), *self.streams, *replicas, *[_UNFINISHED] * self.unfinished]
+        is_needed = self.streams or self.unfinished or self._unfinished_at_start or self._written[0]
+        if is_needed and content != self._written and self._is_used():
             is_new, self._written = content[0] != self._written[0], content
             if sidecars.REPLICAS.write(*content, fsync=True) and is_new:  # Or the start relies on replicas that call.
                 with contextlib.suppress(OSError):

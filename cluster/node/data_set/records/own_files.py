@@ -1,74 +1,51 @@
-"""Tells a node's own data files from those that an operator has put in their place, by their content.
+"""Keeps the record by which the next start tells the node's own data files from those that an operator has put there.
 
-The node keeps a record with the digest of its latest snapshot and, while it is shut down, that of its append-only file.
-In cluster mode the record is ``nodes.conf.files``, so that it stays when the data files are replaced. A standalone
-server writes ``<dbfilename>.files``, and only once it replicates or has an append-only file beside its snapshot.
+store/recovery/file_records.py has its content and invariants. In cluster mode the record is ``nodes.conf.files``, so
+that it stays when the data files are replaced. A standalone server writes ``<dbfilename>.files``, and only once it
+replicates or has an append-only file beside its snapshot.
 
-A crash can come between a save and the update of the record. Each snapshot therefore names the process that saved it
-and a serial number. If the record names save 7, then save 8 of the same process is the node's own, and save 6 is a
-backup. So an existing record needs no fsync after a save. A running master also records how far its append-only file
-is fsynced, because no crash leaves a shorter one.
-
-A copy of the node's own files, or of its whole directory, counts as its own. To restore such a copy, an operator writes
-``restore`` to the record. The record's inodes and modification times only serve to warn one who has forgotten that.
+An existing record needs no fsync after a save, because it also identifies the later saves of its process.
 """
 
 from __future__ import annotations
 
 import contextlib
-import enum
 import os
-import zlib
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING
 
 import attrs
 
 from cluster.base.files.atomic_files import remove_quietly, sync_directory
 from cluster.base.machine import MACHINE
 from cluster.gossip.state import Backup
-from cluster.node.data_set.records.file_digests import NO_CONTENT, aof_paths, content_digest
-from cluster.node.data_set.records.history_tracker import history_of_snapshot
+from cluster.node.data_set.records.file_digests import aof_base_by_name, aof_paths, content_digest, inode_checksums
 from cluster.store.persistence.aof_adapter import AofState
-from cluster.store.persistence.aof_position import read_aof_head
 from cluster.store.persistence.snapshot import SAVE_FIELD
-from cluster.store.persistence.snapshot_head import read_head
+from cluster.store.persistence.snapshot_head import SnapshotHead, read_head
 from cluster.store.recovery import sidecars
-from cluster.store.recovery.start_plan import Source
-from cluster.store.replication.data_files import NO_FILES, DataFiles, Provenance
-from cluster.store.replication.history import ReplicationHistory, parse_span, with_ancestor
+from cluster.store.recovery.file_records import NO_CONTENT, NONE, Ending, FileRecord
+from cluster.store.recovery.start_plan import Survey, present_record
+from cluster.store.replication.data_files import NO_FILES, DataFiles
+from cluster.store.replication.history import parse_span
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-_NONE: Final = "-"
+
+def record_base(server: Server) -> str:
+    """Return the path of the record, without its suffix."""
+    settings = server.settings
+    name = settings.cluster_config_file if settings.cluster_enabled else settings.dbfilename
+    return MACHINE.files.abspath(os.path.join(settings.dir, name))
 
 
-class Ending(enum.StrEnum):
-    """What the last shutdown has done with the snapshot."""
-
-    NONE = "running"
-    STOPPED = "stopped"
-    """It has left it as it was."""
-    FINAL = "final"
-    """It has saved it."""
-    ROLLBACK = "rollback"
-    """It was SHUTDOWN NOSAVE, the node was a master to the end, and the snapshot lacks writes."""
-
-
-class FileRecord(NamedTuple):
-    run_id: str = _NONE
-    save_number: int = 0
-    snapshot: str = NO_CONTENT
-    ending: str = Ending.NONE
-    branch: str = _NONE
-    """The position that HistoryTracker.branch has given to the data of this snapshot."""
-    aof: str = _NONE
-    synced_aof_end: str = _NONE
-    """A lower bound, as ``<base number>.<incr number>.<size of that incr file>``."""
-    inodes: str = _NONE
-    """See :meth:`OwnFiles._inodes`."""
-    data_source: str = _NONE
-    """The master from which this snapshot has come. A received file cannot say that itself."""
+def save_of(head: SnapshotHead) -> tuple[str, int] | None:
+    """Return the run id of the process that has saved a snapshot, and the number of that save."""
+    try:
+        run_id, number = head.aux.get(SAVE_FIELD, b"").decode().split()
+        return run_id, int(number)
+    except ValueError:
+        return None
 
 
 class OwnFiles:
@@ -78,123 +55,40 @@ class OwnFiles:
         self._base = self._snapshot_path = ""
         self._is_on_disk = self._is_outdated = False
         self._is_adopted = self._has_begun_save = False
-        self._has_lost_aof = self._has_earlier_save = self._was_stopped = False
         self._synced_end = self._pending_end = (0, 0, 0)
         self._pending_position = 0
         """The position of the append-only file that must be fsynced before ``_pending_end`` counts."""
-        self.of_snapshot = Provenance.UNKNOWN
-        """The provenance of the snapshot at startup, whether or not it was loaded."""
         self.loaded = NO_FILES
         """The files that the start has loaded."""
 
     # Startup ------------------------------------------------------------------------------------------------
 
-    def before_load(self) -> None:
-        """Read the record, and compare the snapshot with it."""
-        server, settings = self._server, self._server.settings
-        name = settings.cluster_config_file if settings.cluster_enabled else settings.dbfilename
-        self._base = MACHINE.files.abspath(os.path.join(settings.dir, name))
-        self._snapshot_path = server.saving.path()
-        digest = content_digest([self._snapshot_path])
-        if sidecars.is_restore_declared(self._base):
-            self.of_snapshot, self._is_on_disk = Provenance.DECLARED, True
-        elif (found := _parse(sidecars.FILES.read(self._base))) is not None:
-            self._record, self._is_on_disk = found, True
-            self._was_stopped = found.ending != Ending.NONE or found.aof != _NONE
-            is_own = digest in (found.snapshot, NO_CONTENT) or self._is_later_save()
-            self.of_snapshot = Provenance.OWN if is_own else Provenance.REPLACED
-            self._has_earlier_save = not is_own and self._saves_since_record() < 0
-            self._has_lost_aof = (found.aof, found.synced_aof_end) != (_NONE, _NONE) and not aof_paths(server)
-        if digest != self._record.snapshot:
-            self._record = self._with_snapshot(_NONE, 0, digest)
-
-    def preview(self) -> DataFiles:
-        """Describe the files that the start is about to load. They have no history if they have never had data."""
-        server = self._server
-        is_aof = server.data.source is Source.AOF
-        paths = aof_paths(server) if is_aof else [self._snapshot_path]
-        files = attrs.evolve(self._examine(is_aof=is_aof), is_empty=True, was_stopped=self._was_stopped)
-        if is_aof and server.data.ignored_files.has_single_file:
-            return attrs.evolve(files, provenance=Provenance.UNKNOWN)  # The single file of Redis 6.
-        if not any(map(MACHINE.files.exists, paths)):
-            return attrs.evolve(
-                files, provenance=files.provenance if files.is_declared else Provenance.OWN, is_current=False
-            )
-        try:
-            heads = [read_aof_head(path) if is_aof else read_head(path) for path in paths]
-        except OSError:
-            return attrs.evolve(files, provenance=Provenance.UNKNOWN)  # The load reports it.
-        history = server.data.history_tracker.position_of_aof.history if is_aof else history_of_snapshot(heads[0].aux)
-        if not is_aof and (branch := parse_span(self._record.branch)) is not None:
-            history = ReplicationHistory(branch, with_ancestor(branch, history.ancestors))
-        if not all(head.is_empty for head in heads):
-            return attrs.evolve(files, history=history, is_empty=False)
-        if history.ancestors or files.is_deliberate:
-            return attrs.evolve(files, history=history)
-        return attrs.evolve(files, provenance=Provenance.OWN, is_current=False, was_copied=False, was_stopped=False)
+    def begin(self, survey: Survey) -> None:
+        """Continue the record that the start has found."""
+        self._base, self._snapshot_path = record_base(self._server), self._server.saving.path()
+        self._record, self._is_on_disk = present_record(survey), survey.record is not None or survey.is_declared
 
     def note_refill(self) -> None:
         """Take the files for this node's own, because a replica's data has replaced them."""
         self._record = FileRecord(snapshot=content_digest([self._snapshot_path]))
-        self.of_snapshot, self._has_lost_aof = Provenance.OWN, False
 
-    def after_load(self) -> None:
-        """Describe the loaded files. A master that goes back to older data begins a new branch of its history."""
+    def note_load(self, files: DataFiles) -> None:
+        """Add what the record knows about a snapshot. A master that goes back to older data begins a new branch."""
         server, tracker = self._server, self._server.data.history_tracker
-        self.loaded = self._examine(is_aof=server.aof_adapter.has_loaded_aof)
-        if not server.aof_adapter.has_loaded_aof and (position := parse_span(self._record.branch)) is not None:
+        self.loaded = attrs.evolve(files, shard_id=server.ledger_records.shard_id)
+        if not files.is_aof and (position := parse_span(self._record.branch)) is not None:
             tracker.branch(position)
-        if server.loader.is_replica() and not server.aof_adapter.has_loaded_aof and self._record.data_source != _NONE:
+        if not files.is_aof and server.loader.is_replica() and self._record.data_source != NONE:
             server.replication.state.data_source = self._record.data_source
         # Files without a position get one too, so that a replica can later prove that it descends from them.
-        if not server.loader.is_replica() and (self.loaded.is_deliberate or tracker.present().position is None):
+        if not server.loader.is_replica() and (files.is_deliberate or tracker.present().position is None):
             self._branch()
-
-    def _examine(self, *, is_aof: bool) -> DataFiles:
-        server = self._server
-        content = content_digest(aof_paths(server) if is_aof else [self._snapshot_path])
-        left = dict(word.split("=")[:2] for word in self._record.inodes.split(",") if "=" in word)
-        return DataFiles(
-            content,
-            self._provenance_of_aof(content) if is_aof else self._provenance_of_snapshot(),
-            is_current=content == self._record.aof if is_aof else self._record.ending == Ending.FINAL,
-            was_copied=any(left.get(name, inode) != inode for name, inode in self._inodes(is_aof=is_aof).items()),
-            is_aof=is_aof,
-            shard_id=server.ledger_records.shard_id,
-        )
-
-    def _provenance_of_snapshot(self) -> Provenance:
-        if self.of_snapshot is not Provenance.OWN or self._record.ending == Ending.FINAL:
-            return self.of_snapshot
-        if self._has_lost_aof:
-            return Provenance.REPLACED
-        return Provenance.ROLLED_BACK if self._record.ending == Ending.ROLLBACK else Provenance.OWN
-
-    def _provenance_of_aof(self, content: str) -> Provenance:
-        if self.of_snapshot in (Provenance.UNKNOWN, Provenance.DECLARED):
-            return self.of_snapshot
-        # An AOF that lacks only the last second may be a crash's or a backup's, but no crash undoes a save.
-        came_with_backup = self._has_earlier_save and not self._was_stopped and self._record.synced_aof_end != _NONE
-        is_own = self._record.aof in (_NONE, content) and not self._lacks_synced_writes() and not came_with_backup
-        return Provenance.OWN if is_own else Provenance.REPLACED
-
-    def _lacks_synced_writes(self) -> bool:
-        """Return whether the AOF is older than a crash could leave it. A torn command means damage instead."""
-        recorded, size, tail = self._record.synced_aof_end, 0, b""
-        if recorded == _NONE or self._server.aof.was_truncated:
-            return False
-        if self._server.aof.directory.manifest.incrs:
-            with contextlib.suppress(OSError), MACHINE.files.open_file(aof_paths(self._server)[-1], "rb") as file:
-                size = file.seek(0, os.SEEK_END)
-                file.seek(max(size - 2, 0))
-                tail = file.read()
-        return tail in (b"", b"\r\n") and (*self._aof_end()[:2], size) < tuple(map(int, recorded.split(".")))
 
     def _branch(self) -> None:
         server = self._server
         if server.replication.has_keys():
             position = server.data.history_tracker.branch()
-            if not server.aof_adapter.has_loaded_aof:
+            if not self.loaded.is_aof:
                 self._record = self._record._replace(branch=str(position))
 
     def adopt(self) -> None:
@@ -237,7 +131,7 @@ class OwnFiles:
         self._write(FileRecord(server.run_id, server.saving.saver.files_begun, digest), fsync=True)
 
     def _record_progress(self) -> None:
-        server, state, end = self._server, self._server.replication.state, _NONE
+        server, state, end = self._server, self._server.replication.state, NONE
         if not state.is_replica and state.rules.can_lose_data and server.replication.feed.backlog is not None:
             if server.aof.state is AofState.ON and server.aof.last_write_ok:
                 end = ".".join(map(str, self._advance_synced_end()))
@@ -255,11 +149,6 @@ class OwnFiles:
         aof = self._server.aof
         base, incrs = aof.directory.manifest.base, aof.directory.manifest.incrs
         return base.number if base else 0, incrs[-1].number if incrs else 0, aof.incr_size
-
-    def _with_snapshot(self, run_id: str, number: int, digest: str) -> FileRecord:
-        return self._record._replace(
-            run_id=run_id, save_number=number, snapshot=digest, ending=Ending.NONE, branch=_NONE, data_source=_NONE
-        )
 
     def before_save(self) -> None:
         """Write the record before the first snapshot. Without one, a start would take that file for Redis's.
@@ -289,8 +178,8 @@ class OwnFiles:
         if is_received:  # In a shared directory, a later write would replace the record of the master's next save.
             self.adopt()
         if server.saving.path() == self._snapshot_path and (is_received or self._is_later_save()):
-            record = self._with_snapshot(
-                server.run_id, server.saving.saver.files_begun, content_digest([self._snapshot_path])
+            record = self._record.with_snapshot(
+                content_digest([self._snapshot_path]), server.run_id, server.saving.saver.files_begun
             )
             if is_received:
                 record = record._replace(data_source=server.replication.state.master_address)
@@ -329,9 +218,9 @@ class OwnFiles:
         else:
             record = record._replace(ending=Ending.STOPPED)
         if server.settings.appendonly:
-            record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else _NONE)
+            record = record._replace(aof=content_digest(aof_paths(server)) if server.aof.last_write_ok else NONE)
         if record != self._record or self._is_outdated:
-            self._write(record, fsync=True, is_optional=record.ending == Ending.STOPPED and record.aof == _NONE)
+            self._write(record, fsync=True, is_optional=record.ending == Ending.STOPPED and record.aof == NONE)
 
     def current_digests(self) -> list[str]:
         """Return the digests of the files that have the data with which this node stops."""
@@ -342,34 +231,10 @@ class OwnFiles:
     # The files ----------------------------------------------------------------------------------------------
 
     def _is_later_save(self) -> bool:
-        return self._saves_since_record() > 0
-
-    def _saves_since_record(self) -> int:
-        """Return by how many saves the snapshot is ahead of the record, or 0 if another process has saved it."""
         try:
-            run_id, number = read_head(self._snapshot_path).aux.get(SAVE_FIELD, b"").decode().split()
-            return int(number) - self._record.save_number if run_id == self._record.run_id else 0
-        except (OSError, ValueError):
-            return 0
-
-    def _inodes(self, *, is_aof: bool) -> dict[str, str]:
-        """Return checksums that a copy changes: for the record, and for the snapshot or the base of the AOF.
-
-        Each has a name for its version of the file, so that a save which the record has missed is not compared.
-        """
-        server, base = self._server, self._server.aof.directory.manifest.base
-        paths = {"record": self._base + sidecars.FILES.suffix}
-        if not is_aof:
-            paths[self._record.snapshot] = self._snapshot_path
-        elif base is not None:
-            paths[f"base{base.number}"] = server.aof.directory.path(base.name)
-        inodes = {}
-        for name, path in paths.items():
-            with contextlib.suppress(OSError):
-                status = MACHINE.files.stat(path)
-                modified_ns = 0 if name == "record" else status.st_mtime_ns
-                inodes[name] = f"{zlib.crc32(b'%d %d' % (status.st_ino, modified_ns)):x}"
-        return inodes
+            return self._record.saves_until(save_of(read_head(self._snapshot_path))) > 0
+        except OSError:
+            return False
 
     def _is_needed(self) -> bool:
         server = self._server
@@ -392,18 +257,11 @@ class OwnFiles:
         self._record = record
         if not self._is_adopted or not self._is_needed():
             return
-        inodes = self._inodes(is_aof=False) | self._inodes(is_aof=True)
-        words = record._replace(inodes=",".join(map("=".join, inodes.items())) or _NONE)
+        inodes = inode_checksums(self._base, {record.snapshot: self._snapshot_path, **aof_base_by_name(self._server)})
+        words = record._replace(inodes=",".join(map("=".join, inodes.items())) or NONE)
         may_stay = is_optional and self._is_on_disk and not self._is_outdated
         self._is_outdated = not sidecars.FILES.write(self._base, words, fsync=fsync)
         self._is_on_disk = may_stay or not self._is_outdated
         if not self._is_on_disk:
             # With a stale record, the next start would take its own files for a backup.
             remove_quietly(self._base + sidecars.FILES.suffix)
-
-
-def _parse(words: list[str]) -> FileRecord | None:
-    with contextlib.suppress(ValueError):
-        run_id, number, snapshot, ending, branch, aof, synced_aof_end, inodes, data_source, *_rest = *words, _NONE
-        return FileRecord(run_id, int(number), snapshot, ending, branch, aof, synced_aof_end, inodes, data_source)
-    return None

@@ -21,6 +21,7 @@ from cluster.store.replication.replica import ReplicaState
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
+    from cluster.store.recovery.start_plan import FoundSnapshot
     from cluster.store.sessions.session import Session
 
 _NOTE: Final = sidecars.ONE_START.suffix
@@ -43,13 +44,13 @@ class ShutdownSnapshot:
         settings = self._server.settings
         return not (settings.save or settings.appendonly or self._has_other_snapshots)
 
-    def note_start(self) -> None:
+    def note_start(self, found: FoundSnapshot) -> None:
         """Find out whether the snapshot on disk stems from a cluster-wide shutdown or a full sync."""
         path = self._server.saving.path()
-        if _has_note(path):
+        if found.exists and _has_note(path, found.digest):
             self._noted = path
         else:
-            self._has_other_snapshots = MACHINE.files.exists(path)
+            self._has_other_snapshots = found.exists
             remove_quietly(path + _NOTE)
 
     def note_save_command(self, client: Session) -> None:
@@ -68,7 +69,7 @@ class ShutdownSnapshot:
         path = self._server.saving.path()
         if self.is_for_one_start and MACHINE.files.exists(path):
             remove_quietly(path + _OUTDATED)
-            if sidecars.ONE_START.write(path, _identity(path)):
+            if sidecars.ONE_START.write(path, _identity(path, content_digest([path]))):
                 self._noted, self._unsaved_changes = path, unsaved_changes
             else:
                 self._server.log.warning(f"Cannot write {path}{_NOTE}. Delete {path} after use.")
@@ -86,7 +87,7 @@ class ShutdownSnapshot:
         if any(replica.state is ReplicaState.SEND_BULK for replica in server.replication.feed.replicas):
             return
         self._noted = None
-        if self.is_for_one_start and _has_note(path):
+        if self.is_for_one_start and _has_note(path, content_digest([path])):
             try:
                 MACHINE.files.rename(path, path + _OUTDATED)
                 server.log.notice(f"Renamed {path} to {path}{_OUTDATED}: the data has changed, and saving is off.")
@@ -95,13 +96,13 @@ class ShutdownSnapshot:
         remove_quietly(path + _NOTE)
 
 
-def _identity(path: str) -> list[str]:
+def _identity(path: str, digest: str) -> list[str]:
     try:
-        return [str(MACHINE.files.stat(path).st_size), content_digest([path])]
+        return [str(MACHINE.files.stat(path).st_size), digest]
     except OSError:
         return []
 
 
-def _has_note(path: str) -> bool:
+def _has_note(path: str, digest: str) -> bool:
     note = sidecars.ONE_START.read(path)
-    return bool(note) and note == _identity(path)
+    return bool(note) and note == _identity(path, digest)

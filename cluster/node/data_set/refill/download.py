@@ -19,7 +19,7 @@ from cluster.base.machine import MACHINE
 from cluster.node.data_set.load import Load
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.node.replication.snapshot_receiver import TemporaryFile
-from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
+from cluster.store.recovery.start_plan import keep_if_replaced
 from cluster.store.replication.data_files import DataFiles
 from cluster.store.replication.refill import ABSENT_MS
 
@@ -31,9 +31,13 @@ READS_AHEAD: Final = 32
 """These are always under way, so that the replica saves while this node loads."""
 
 
+class SilentSourceError(TimeoutError):
+    """The replica has sent nothing for as long as a master waits."""
+
+
 async def download(server: Server, link: PeerConnection, files: DataFiles, source: str) -> str:
     """Return the path under which the old files are kept, if any. After OSError or RdbError, nothing has changed."""
-    loader, settings = server.loader, server.settings
+    loader = server.loader
     loader.begin_loading(0)
     load = Load(server, loader.sink(server.keyspace), loader.policy())
     parser = load.parser
@@ -47,7 +51,8 @@ async def download(server: Server, link: PeerConnection, files: DataFiles, sourc
         if failure := loader.index_failure(parser):
             raise RdbError(failure)
         await copy.sync()
-        kept = _keep(server, files)
+        file = keep_if_replaced(files, is_ordinary_master=True, is_refill=True)
+        kept = "" if file is None else server.data.erase_guard.keep_files(file, is_aof=files.is_aof)
         copy.install()
     except BaseException:
         copy.discard()
@@ -55,8 +60,6 @@ async def download(server: Server, link: PeerConnection, files: DataFiles, sourc
         raise
     server.data.own_files.note_refill()
     loader.take_metadata(parser)
-    if settings.appendonly:
-        server.data.ignored_files.aof_begun()
     text = (
         f"Refilled with {parser.counts.keys_loaded} keys from replica {source}, which had more data than this master."
     )
@@ -75,18 +78,7 @@ async def _next_reply(server: Server, link: PeerConnection, *requests: tuple[byt
         if not isinstance(reply, bytes):
             raise ConnectionAbortedError(str(reply))
         return reply
-    raise TimeoutError("it does not answer")
-
-
-def _keep(server: Server, files: DataFiles) -> str:
-    """Keep the old files. Unless a crash has left them, an operator may want them, so they raise an alarm."""
-    if files.was_stopped or (files.was_copied and files.history is not None):
-        file = SafetySnapshot("", Reason.DELETED if files.is_empty else Reason.BACKUP, State.MISSING, is_proven=True)
-    elif files.history is None:
-        return ""
-    else:
-        file = SafetySnapshot("", Reason.YIELDED, State.QUIET)
-    return server.data.erase_guard.keep_files(file, is_aof=files.is_aof)
+    raise SilentSourceError("it does not answer")
 
 
 class _Copy:

@@ -21,7 +21,7 @@ def offers_data(server: Server) -> bool:
     if not server.loader.is_replica() or state.failed_command or state.data_source == ALTERED:
         return False
     if cluster is None:
-        is_starting = server.data.refill.files is not None
+        is_starting = server.data.starting_files is not None
         is_of_master = state.data_source == state.master_address or is_starting
     else:
         is_of_master = server.engine is not None and not server.engine.context.has_foreign_data()
@@ -39,7 +39,9 @@ def status(server: Server) -> str:
     # After a power cut of the master's host, the link stays up until a retransmission gets a reset.
     is_linked = replication.state.link_up and not replication.is_link_retransmitting()
     history = (
-        server.data.history_tracker.present() if server.data.refill.files is None else server.data.refill.files.history
+        server.data.history_tracker.present()
+        if server.data.starting_files is None
+        else server.data.starting_files.history
     )
     data_bytes = server.keyspace.table_bytes()
     fields = {

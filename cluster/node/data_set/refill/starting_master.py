@@ -22,28 +22,34 @@ from cluster.base.errors import RdbError, reason_of
 from cluster.base.net.hosts import parse_member
 from cluster.base.resp.info_text import parse_info, safe_item
 from cluster.node.data_set.records.known_replicas import KnownReplicas
-from cluster.node.data_set.refill.download import download
+from cluster.node.data_set.refill.download import SilentSourceError, download
 from cluster.node.logins import Peer, Purpose, auth_commands
 from cluster.node.replication.peer_commands import PeerConnection
-from cluster.store.replication.data_files import DataFiles, Provenance
+from cluster.store.recovery.start_plan import UNFINISHED_MAX, Plan
+from cluster.store.replication.data_files import DataFiles
 from cluster.store.replication.link import PING_WITH_DATA
-from cluster.store.replication.refill import ABSENT_MS, UNFINISHED_MAX, Address, Report, Search, Verdict, parse_report
+from cluster.store.replication.refill import (
+    ANSWER_MS,
+    Address,
+    Master,
+    Report,
+    Search,
+    Verdict,
+    parse_report,
+    patience_ms,
+)
 
 if TYPE_CHECKING:
     from cluster.node.server import Server
     from cluster.store.sessions.session import Session
 
-ANSWER_S: Final = 3
-CURRENT_ANSWER_S: Final = 1
-"""How long a master waits for an answer, and how long if its shutdown has left files with all writes."""
+ANSWER_S: Final = ANSWER_MS / 1000
 CALLERS_S: Final = 0.25
 """The longest wait for a connection that is in the queue to send its first requests."""
 POLL_S: Final = 0.1
 RETRY_S: Final = 1
 OTHERS_AFTER_S: Final = 0.1
 """An address that a replica has left may not even refuse the connection."""
-SENTINEL_FAILOVER_MS: Final = 45_000
-"""The time for a failover with the default ``down-after-milliseconds``."""
 _GREETING: Final = (b"ping", b"replconf")
 
 
@@ -57,10 +63,9 @@ class Refill:
         self.successor: Address | None = None
         """Outside a cluster: a former replica that the start has found promoted."""
         self.started_ms = self.redial_after_ms = clock.monotonic_ms()
-        self.files: DataFiles | None = None
-        """The node's own files, until the start has loaded data."""
         self.has_missed_data = False
         """True if this master has started without data, although a replica may have had some."""
+        self._callers: set[Address] = set()
         self._delays_clients = self._is_searching = self._seeks_failover = False
 
     def info(self) -> list[tuple[str, object]]:
@@ -81,36 +86,27 @@ class Refill:
 
     def note_caller(self, client: Session) -> None:
         """Note a REPLCONF that may complete the greeting of a replica."""
-        if self._is_searching:
-            self.replicas.note(client, self._server.replication.feed.announcement(client.id))
+        if self._is_searching and (address := self.replicas.note(client)) is not None:
+            self._callers.add(address)
 
-    async def run(self, serve: Callable[[], None]) -> bool:
+    async def run(self, plan: Plan, serve: Callable[[], None]) -> bool:
         """Return True if a replica's data is loaded. ``serve`` starts the reactor."""
         server, cluster = self._server, self._server.cluster
-        self.replicas.read()
-        files = self.files = server.data.own_files.preview()
-        if server.loader.is_replica() or server.settings.fails_over_like_redis:
-            return False
-        if cluster is not None and not (cluster.rules.can_lose_data and cluster.myself.replicas):
-            return False
-        search = Search(files, self.replicas.streams, clock.monotonic_ms())
-        if cluster is not None:
-            search.node_id, search.election_ms = cluster.myself.node_id, 2 * server.settings.cluster_node_timeout
-            search.absence_ms_max = min(ABSENT_MS, server.settings.cluster_node_timeout // 2)
-        elif self.replicas.was_monitored:
-            search.election_ms = SENTINEL_FAILOVER_MS
-        may_refill = files.provenance is Provenance.OWN
-        if may_refill and self.replicas.unfinished >= UNFINISHED_MAX:
+        files, may_refill, replicas = plan.files, plan.may_refill, self.replicas
+        if replicas.unfinished >= UNFINISHED_MAX:
             server.log.warning(f"{UNFINISHED_MAX} starts have ended during a refill. Starting without one.")
-            may_refill, self.has_missed_data = False, files.history is None
-            self.replicas.note_refill(is_finished=True)
-        if cluster is None and not self.replicas.addresses:
+            self.has_missed_data = files.history is None
+            replicas.note_refill(is_finished=True)
+        if cluster is None and not replicas.addresses:
             self._delays_clients = may_refill and not files.is_current and bool(server.reactor.poller.poll(0, 1))
             if not self._delays_clients:
                 return False
             serve()
-        elif not may_refill and not self.replicas.was_monitored:
+        elif not self._has_questions(plan):
             return False
+        node_id, timeout_ms = cluster.myself.node_id if cluster else "", server.settings.cluster_node_timeout
+        master = Master(files, replicas.streams, node_id, timeout_ms, replicas.was_monitored)
+        search = Search(master, clock.monotonic_ms())
         self._is_searching = True
         server.loader.begin_loading(0)
         async with trio.open_nursery() as nursery:
@@ -129,6 +125,14 @@ class Refill:
             server.loader.end_loading()  # The caller goes on without a checkpoint, so no client is served in between.
         self._release_clients()
         return self.source is not None
+
+    def _has_questions(self, plan: Plan) -> bool:
+        """Under Sentinel, even a master that may not refill asks its replicas, because one may have replaced it."""
+        server = self._server
+        if server.cluster is not None:
+            return plan.may_refill and bool(server.cluster.myself.replicas)
+        is_ordinary_master = not (server.loader.is_replica() or server.settings.fails_over_like_redis)
+        return plan.may_refill or (is_ordinary_master and self.replicas.was_monitored)
 
     def _release_clients(self) -> None:
         if self._delays_clients or self._seeks_failover:
@@ -155,11 +159,11 @@ class Refill:
             decision = search.decide(reports, clock.monotonic_ms(), is_any_absent=bool(absent))
             if decision is Verdict.SERVE:
                 unheard = absent + [_name(address) for address, report in reports.items() if report.is_refused]
-                if unheard and search.absence_ms:
+                if unheard and patience_ms(search.master, None):
                     log(f"These replicas may have more data, but are down or refuse the login: {' '.join(unheard)}")
-                self.has_missed_data = files.history is None and (bool(unheard) or search.has_given_up)
+                self.has_missed_data = files.history is None and (bool(unheard) or search.has_found_more)
                 return
-            if decision is Verdict.WAIT and search.needs_election and self.replicas.was_monitored:
+            if decision is Verdict.AWAIT_ELECTION and self.replicas.was_monitored:
                 self._seeks_failover = True
             else:
                 self._release_clients()
@@ -176,15 +180,17 @@ class Refill:
             except (OSError, RdbError) as failure:
                 reason = reason_of(failure) if isinstance(failure, OSError) else str(failure)
                 log(f"The refill from replica {_name(decision)} has failed: {reason[:200]!a}")
-                search.note_failure(decision)
-                await trio.sleep(RETRY_S)
+                search.note_failure(decision, clock.monotonic_ms(), is_silent=isinstance(failure, SilentSourceError))
+                await trio.sleep(0 if decision in search.silent else RETRY_S)
 
     async def _survey(self, search: Search) -> tuple[dict[Address, Report], list[str]]:
         """Return the answers, and the names of the replicas without one."""
         server, listed = self._server, list(self.replicas.addresses)
         if server.cluster is None:
             reports = await self._ask_all(search, listed)
-            self.successor = next((each for each, report in reports.items() if search.is_successor(report)), None)
+            self.successor = next(
+                (each for each, report in reports.items() if search.master.is_successor(report)), None
+            )
             return reports, [_name(address) for address in listed if address not in reports]
         nodes = {(node.ip, node.port): node.node_id for node in server.cluster.myself.replicas}
         members = [(member.host, member.port) for member in map(parse_member, server.settings.cluster_members)]
@@ -210,12 +216,14 @@ class Refill:
         reports: dict[Address, Report] = {}
 
         async def ask(address: Address) -> None:
+            if address in search.silent:
+                return
             with contextlib.suppress(OSError, ValueError), await self._open(address) as link:
-                reports[address] = await self._report_of(link)
+                reports[address] = (await self._report_of(link))._replace(has_called=address in self._callers)
             if suffice(reports):
                 nursery.cancel_scope.cancel()
 
-        with trio.move_on_after(CURRENT_ANSWER_S if search.files.is_current else ANSWER_S):
+        with trio.move_on_after(search.answer_ms(clock.monotonic_ms()) / 1000):
             async with trio.open_nursery() as nursery:
                 for address in addresses:
                     nursery.start_soon(ask, address)

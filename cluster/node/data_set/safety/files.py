@@ -20,9 +20,9 @@ import trio
 from cluster.base import clock
 from cluster.base.errors import RdbError, reason_of
 from cluster.base.machine import MACHINE
-from cluster.node.data_set.records.ignored_files import has_same_data
 from cluster.node.data_set.safety import directory
 from cluster.node.data_set.safety.comparison import Comparison, DataUnavailable, has_present_data
+from cluster.node.data_set.safety.samples import has_same_data
 from cluster.slots.ranges import ALL_SLOT_BITS, bits_to_ranges
 from cluster.store.recovery import lost_writes_file
 from cluster.store.recovery.safety_snapshots import (

@@ -8,18 +8,11 @@ import shutil
 from collections.abc import Callable
 from typing import Any
 
-import attrs
 import pytest
 
 from cluster.base.native.listpack_entries import encode_listpack
-from cluster.node.data_set.records import ignored_files
-from cluster.node.data_set.records.ignored_files import (
-    Directory,
-    FileInfo,
-    Match,
-    Note,
-    is_snapshot_superseded,
-)
+from cluster.node.data_set.safety import samples
+from cluster.node.data_set.safety.samples import Match
 from cluster.simulation.machines.node import DIR, Node
 from cluster.simulation.script import perform
 from cluster.simulation.world import World
@@ -491,17 +484,10 @@ def test_an_aof_that_was_turned_off_before_the_last_save_is_not_kept() -> None:
 def test_a_large_snapshot_is_compared_by_a_sample_and_its_size(
     change: str, match: Match, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ignored_files, "SAMPLE_KEYS", 10)
+    monkeypatch.setattr(samples, "SAMPLE_KEYS", 10)
     story = Story()
     story.send("DEBUG POPULATE 50", "SAVE", change)
-    assert story.node.inside(lambda: ignored_files.compare(DUMP, story.node.server.keyspace)) is match
-
-
-def test_a_sample_is_enough_only_without_a_note() -> None:
-    aof = FileInfo("aof", False)
-    directory = Directory(FileInfo("snapshot", False), aof)
-    assert is_snapshot_superseded(directory, lambda: Match.SAMPLE)
-    assert not is_snapshot_superseded(attrs.evolve(directory, note=Note("name")), lambda: Match.SAMPLE)
+    assert story.node.inside(lambda: samples.compare(DUMP, story.node.server.keyspace)) is match
 
 
 @pytest.mark.slow
