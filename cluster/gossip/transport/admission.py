@@ -9,7 +9,9 @@ A required ``cluster-token`` decides alone, in the handshake. Otherwise a messag
 
 Redis, Valkey and release 0.8 cannot prove a key. They become unproven members through an administrator's MEET on this
 node, or through a member's gossip. They may ping this node before it has heard of them, so while a member is unproven,
-unknown senders get answers too. Their MEET is never admitted.
+unknown senders get answers too. Their MEET is never admitted. After CLUSTER FORGET, an unproven member keeps getting
+such answers until it falls silent. Otherwise the old nodes of a hand-over would reach no master, and would reply
+CLUSTERDOWN to the clients that they must redirect.
 
 Suppose that M is down while N joins. M has proved nothing to N, so anyone could use its id there. Gossip therefore
 *reports* that M has proved a key, and N then demands one too. But M may return with an old password that N never had.
@@ -36,6 +38,8 @@ from cluster.gossip.transport.token_handshake import NONCE_BYTES, Handshake
 from cluster.gossip.wire.messages import Gossip, Header, MessageType
 
 UNPROVEN_SHOWN: Final = 10
+SILENCE_MS_MIN: Final = 60_000
+"""A forgotten member gets no more answers after this time without a message, or two node timeouts if that is longer."""
 
 
 class Credentials(NamedTuple):
@@ -55,6 +59,9 @@ class Admission:
         self._state, self._settings, self._admins, self._keys = state, settings, admins, keys
         self._password_hashes: Sequence[bytes] | None = None
         self._vouched_until_ms: dict[str, int] = {}
+        self._last_heard: dict[str, tuple[str, int]] = {}
+        """For each present or former unproven member, its IP address, and the time of its last message or membership."""
+        self._now_ms = 0
         self.has_new_keys = False
         """True if the current keys have changed, and the bus has not renewed its links yet."""
 
@@ -79,6 +86,7 @@ class Admission:
         self.refresh()
         self._vouched_until_ms = {node_id: at_ms for node_id, at_ms in self._vouched_until_ms.items() if at_ms > now_ms}
         keys = self._keys
+        self._forget_silent_senders(now_ms)
         if not keys.is_review_due(now_ms):
             return
         if self.requires_token:
@@ -86,6 +94,14 @@ class Admission:
         elif not self._uses_certificates and any(map(is_certificate, set(keys.proven.values()))):
             keys.proven = {node_id: last for node_id, last in keys.proven.items() if not is_certificate(last)}
         keys.review()
+
+    def _forget_silent_senders(self, now_ms: int) -> None:
+        self._now_ms, since_ms = now_ms, now_ms - max(SILENCE_MS_MIN, 2 * self._settings.cluster_node_timeout)
+        self._last_heard = {
+            node_id: (ip, now_ms if node_id in self._state.nodes else at_ms)
+            for node_id, (ip, at_ms) in self._last_heard.items()
+            if (at_ms > since_ms or node_id in self._state.nodes) and node_id not in self._keys.proven
+        }
 
     # -- handshakes -----------------------------------------------------------------------------------------------
 
@@ -167,6 +183,8 @@ class Admission:
         if is_member:
             last = self._keys.proven.get(sender)
             is_admitted = not self._must_prove(sender) if last is None else is_certificate(last) and not is_inbound
+            if is_admitted and is_inbound:
+                self._last_heard[sender] = peer.ip, self._now_ms
             return None if is_admitted else auth_failures.MEMBER_LACKS_KEY
         if self._is_expected(peer, header, link):
             return None
@@ -180,7 +198,12 @@ class Admission:
             return False
         if self._is_meeting(peer.ip, header.bus_port):
             return True
-        return header.type is not MessageType.MEET and self._answers_strangers()
+        if header.type is MessageType.MEET:
+            return False
+        if header.sender in self._last_heard and self._last_heard[header.sender][0] == peer.ip:
+            self._last_heard[header.sender] = peer.ip, self._now_ms
+            return True
+        return self._answers_strangers()
 
     def _is_meeting(self, ip: str, bus_port: int) -> bool:
         """Return whether the handshake of an administrator's CLUSTER MEET with that address is in progress."""

@@ -11,7 +11,7 @@ from cluster.base.settings import Settings
 from cluster.gossip.extensions.key_reports import HAS_PROVED_KEY, VOUCHES
 from cluster.gossip.nodes import Link, Node, NodeFlags
 from cluster.gossip.state import new_state
-from cluster.gossip.transport.admission import Admission, Credentials
+from cluster.gossip.transport.admission import SILENCE_MS_MIN, Admission, Credentials
 from cluster.gossip.transport.auth_failures import MEMBER_LACKS_KEY, PROTECTED_MODE
 from cluster.gossip.transport.member_keys import SUFFIX, MemberKeys, derive_key
 from cluster.gossip.wire.messages import Gossip, GossipEntry, MessageType
@@ -94,6 +94,32 @@ def test_unknown_sender_is_answered_only_while_a_member_is_unproven(gate: Gate, 
     gate.prove(proving(OLD))
 
     assert gate.refusal(PLAIN, sender, sent) is not None and not gate.dials_plainly(None)
+
+
+def test_forgotten_unproven_member_is_answered_at_its_address_until_it_falls_silent(gate: Gate) -> None:
+    assert gate.refusal(PLAIN, PEER) is None
+    gate.admission.tick(10 * SILENCE_MS_MIN)  # A member's link needs no further admission, however long it lasts.
+    gate.state.remove_node(gate.member)
+
+    for now_ms in range(10 * SILENCE_MS_MIN, 13 * SILENCE_MS_MIN, SILENCE_MS_MIN // 2):
+        gate.admission.tick(now_ms)
+        assert gate.refusal(PLAIN, PEER) is None
+    assert gate.refusal(PLAIN, PEER, MessageType.MEET) is not None
+    assert gate.refusal(Credentials("10.0.0.3"), PEER) is not None
+    assert gate.refusal(PLAIN, STRANGER) is not None
+
+    gate.admission.tick(14 * SILENCE_MS_MIN)
+
+    assert gate.refusal(PLAIN, PEER) is not None
+
+
+def test_forgotten_member_that_had_proved_a_key_is_not_answered_without_one(gate: Gate) -> None:
+    assert gate.refusal(PLAIN, PEER) is None
+    gate.prove(proving(OLD))
+    gate.admission.tick(1)
+    gate.state.remove_node(gate.member)
+
+    assert gate.refusal(PLAIN, PEER) is not None
 
 
 def test_node_with_cluster_members_answers_discovery_without_a_key_only_while_it_is_empty(gate: Gate) -> None:
