@@ -278,8 +278,11 @@ def _rolling_restart_options(parser: argparse.ArgumentParser) -> None:
 
 def _hand_over_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--allow-differences", action="store_true", help="accept other users and settings, and too little memory"
+        "--allow-differences",
+        action="store_true",
+        help="accept other users, settings and commands, and too little memory",
     )
+    parser.add_argument("--simulate", action="store_true", help="only run the checks, and show the plan")
 
 
 def _copy_config_options(parser: argparse.ArgumentParser) -> None:

@@ -12,7 +12,7 @@ import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from cluster.admin.address import Address, parse_address, parse_contact, require_address
+from cluster.admin.address import Address, is_url, parse_address, parse_contact, parse_url, require_address
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import COMMANDS
 from cluster.admin.connection import Link, call_text, info_field
@@ -41,6 +41,8 @@ _INVALID_CONTACT: Final = (
     "port (ie. 120.0.0.1 7000)"
 )
 
+_CHANGING_KEYS: Final = ("call", "import", "restore")
+
 _Runner: TypeAlias = Callable[[Context, argparse.Namespace], bool]
 RUNNERS: Final[dict[str, _Runner]] = {}
 """The function of each command, by the command's name."""
@@ -60,6 +62,8 @@ def _runs(name: str, *, waits_for_loads: bool = False, takes_addresses: bool = F
             context.assumes_yes = getattr(arguments, "yes", False)
             if any("," in word for word in arguments.words[:2]) or name == "create":
                 _choose_contact(context, name, arguments)
+            if name in _CHANGING_KEYS:
+                _require_database_0(name, arguments)
             count = len(arguments.words) if takes_addresses else 1
             arguments.words[:count] = [without_url(context, word) for word in arguments.words[:count]]
             return runner(context, arguments)
@@ -82,6 +86,17 @@ def _choose_contact(context: Context, name: str, arguments: argparse.Namespace) 
     if names_its_node and len(addresses_in(words[0])) > 1:
         raise UsageError(f"[ERR] {name} changes the role of the node at its address, so give only one.")
     words[index] = first_answering(context, words[index])
+
+
+def _require_database_0(name: str, arguments: argparse.Namespace) -> None:
+    """Refuse a URL that ends with another database. ``call URL/2 FLUSHDB`` would otherwise empty database 0."""
+    urls = [parse_url(word) for word in arguments.words[:1] if is_url(word)]
+    for url in filter(None, (*urls, getattr(arguments, "url", None))):
+        if url.database:
+            raise UsageError(
+                f"[ERR] The URL names database {url.database}, but {name} cannot be limited to one database. "
+                "Nothing was changed."
+            )
 
 
 @_runs("create", waits_for_loads=True, takes_addresses=True)
@@ -199,7 +214,7 @@ def run_hand_over(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.membership.hand_over import hand_over
 
     view = load_view(context, _address(arguments.words[0]))
-    return hand_over(context, view, arguments.words[1:], arguments.yes, arguments.allow_differences)
+    return hand_over(context, view, arguments.words[1:], arguments.yes, arguments.allow_differences, arguments.simulate)
 
 
 @_runs("switchover", waits_for_loads=True)

@@ -91,6 +91,12 @@ def _operand(context: Context, arguments: argparse.Namespace, word: str) -> Oper
     return Operand(word, address, given, None)
 
 
+def _owners(router: KeyRouter) -> list[Address]:
+    """Return the masters that have slots. No client reaches the others."""
+    owners = set(router.owners)
+    return [address for address in router.masters if address in owners]
+
+
 class _Comparison:
     def __init__(self, context: Context, stack: contextlib.ExitStack, accepts_touch: bool) -> None:
         self._context, self._console = context, context.console
@@ -123,14 +129,14 @@ class _Comparison:
     def _side(self, operand: Operand) -> Servers | Backup:
         if operand.address is not None:
             router = self._router(operand)
-            return Servers(router, router.masters, operand.database)
+            return Servers(router, _owners(router), operand.database)
         files = self._stack.enter_context(contextlib.closing(find_files([operand.text])))
         return self._stack.enter_context(contextlib.closing(Backup(operand.text, files, operand.database)))
 
     def shards(self, operand: Operand) -> Iterator[tuple[Node, Node]]:
         """Yield each replica after its master."""
         router = self._router(operand)
-        masters = {address: Node(router, address, operand.database) for address in router.masters}
+        masters = {address: Node(router, address, operand.database) for address in _owners(router)}
         infos = {address: node.surveys[0].info for address, node in masters.items()}
         if not router.is_cluster and (info := infos[router.contact])["role"] != "master":
             master = f"{info.get('master_host')}:{info.get('master_port')}"

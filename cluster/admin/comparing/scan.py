@@ -12,9 +12,8 @@ from cluster.admin.cli_context import Context
 from cluster.admin.comparing.sides import Backup, Servers, States, read_both
 from cluster.admin.comparing.suspects import Finding, Pair, Suspects, mismatch_of
 from cluster.admin.connection import read_info
-from cluster.admin.loading.equality import Mismatch
+from cluster.admin.loading.equality import Mismatch, is_same_payload
 from cluster.admin.loading.key_loader import bounded
-from cluster.admin.loading.payloads import FOOTER_BYTES
 from cluster.base.clock import unix_ms
 
 CATCH_UP_MS: Final = 30_000
@@ -76,9 +75,7 @@ def _disagreeing(ones: States, others: States, pair: Pair) -> list[bytes]:
     keys, now_ms = [], pair.now_ms()
     for key, one in ones.items():
         other = others[key]
-        if one == other or (
-            one[0] and other[0] and one[1] == other[1] and one[0][:-FOOTER_BYTES] == other[0][:-FOOTER_BYTES]
-        ):
+        if one == other or (one[1] == other[1] and one[0] and other[0] and is_same_payload(one[0], other[0])):
             continue
         if mismatch_of(one, other, now_ms, is_replicated=pair.is_replicated):
             keys.append(key)

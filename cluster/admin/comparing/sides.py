@@ -178,7 +178,7 @@ class Backup:
         self._kept.execute("CREATE TABLE kept (db, key, payload, expire_ms, PRIMARY KEY (db, key))")
         files.open()
         files.verify(lambda _done: None)
-        self.key_count = sum(map(len, files.scan_files(lambda _done: None)))
+        self.key_count = files.manifest.key_count if files.manifest else 0  # Only for the progress bar.
 
     def close(self) -> None:
         self._kept.close()
@@ -186,7 +186,7 @@ class Backup:
     def states(self) -> Iterator[tuple[int, States]]:
         """Yield all keys in batches, each with its database. ``lacking`` knows the keys that were yielded."""
         add = self._names.add
-        for portion in filter(None, self._files.entries(lambda _done: None)):
+        for portion in filter(None, self._files.checked_entries()):
             entries = [entry for _, entry in portion]
             if self._only_database in (None, entries[0].database):
                 database = entries[0].database if self._only_database is None else 0

@@ -15,6 +15,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Connection, Link, call, call_text, info_field, info_fields
 from cluster.admin.errors import NodeError, ReplyError
 from cluster.admin.nodes.absences import Absence
+from cluster.admin.nodes.clocks import Clock, clock_in
 from cluster.admin.nodes.indexes import HiddenIndexes, Indexes, read_indexes
 from cluster.admin.nodes.memory import is_much_memory
 from cluster.admin.nodes.node_config import (
@@ -73,6 +74,7 @@ class Diagnostics:
     write_refusal: str = ""  # Its error for a write (doctor_refusals.py).
     refuses_bus_links: bool = False
     unexamined_ids: frozenset[str] = frozenset()  # The members that run, although they cannot be examined.
+    clock: Clock | None = None
 
     @functools.cached_property
     def fields(self) -> Mapping[str, str]:
@@ -116,7 +118,9 @@ def gather(context: Context, view: ClusterView) -> list[Diagnostics]:
 
 
 def _diagnostics_of(node: ClusterNode) -> Diagnostics:
+    asked_ms = unix_ms()
     info = call_text(node.link, "INFO")
+    clock = clock_in(info_fields(info), asked_ms, unix_ms())
     refusals: dict[str, str] = {}
 
     def ask(subject: str, read: Callable[[Link], dict[str, str]], since: tuple[int, ...]) -> dict[str, str] | None:
@@ -158,6 +162,7 @@ def _diagnostics_of(node: ClusterNode) -> Diagnostics:
         login_settings=login_settings,
         clients=read_clients(node.link, info, users or {}, refusals),
         unsaved=read_unsaved(node.link) or frozenset(),
+        clock=clock,
     )
 
 

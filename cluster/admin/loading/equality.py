@@ -10,8 +10,9 @@ import contextlib
 import enum
 from typing import Any
 
-from cluster.admin.loading.payloads import CannotHold, Entry, decoded, without_records
+from cluster.admin.loading.payloads import FOOTER_BYTES, CannotHold, Entry, decoded, without_records
 from cluster.admin.nodes.clocks import TOLERANCE_MS
+from cluster.base.errors import RdbError
 from cluster.store.keyspace import hyperloglog
 from cluster.store.keyspace.expiring_hashes import ExpiringHash
 from cluster.store.keyspace.hashes import HashValue
@@ -19,6 +20,7 @@ from cluster.store.keyspace.lists import ListValue
 from cluster.store.keyspace.sets import SetValue
 from cluster.store.keyspace.sorted_sets import SortedSetValue
 from cluster.store.keyspace.streams import StreamValue
+from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 
 
 class Mismatch(enum.Enum):
@@ -32,6 +34,19 @@ class Mismatch(enum.Enum):
     FIELD_TTL = "field-ttl"
     TTL = "ttl"
     OPAQUE = "opaque"  # The bytes differ, and Hashslot cannot decode them.
+
+
+def is_same_payload(one: bytes, other: bytes) -> bool:
+    """Return True for two replies to DUMP with the same bytes, or the same string. False proves nothing.
+
+    Most values take this fast way. Servers differ in the footer, and in how they compress a string.
+    """
+    if one[0] or other[0]:
+        return one[:-FOOTER_BYTES] == other[:-FOOTER_BYTES]
+    try:
+        return one[:-FOOTER_BYTES] == other[:-FOOTER_BYTES] or Cursor(one, 1).string() == Cursor(other, 1).string()
+    except (RdbError, ShortRead):
+        return False
 
 
 def value_mismatch(first: Entry, second: Entry, now_ms: int, *, is_replicated: bool = False) -> Mismatch | None:

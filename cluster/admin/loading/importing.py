@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
@@ -19,24 +18,26 @@ import attrs
 
 from cluster.admin.address import Address, Url, is_url, parse_address, parse_url
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import Credentials, ErrorReply, call_optional, call_text
+from cluster.admin.connection import Credentials, ErrorReply, call_text
 from cluster.admin.errors import Refused, ReplyError, UsageError
 from cluster.admin.interrupt import StopAtNextStep
-from cluster.admin.loading.key_loader import KeyLoader, Presence, ReadAhead, bounded, key_name, key_text, require_loaded
+from cluster.admin.loading.key_loader import GUESSED_BYTES, KeyLoader, Presence, ReadAhead, bounded, key_name, key_text
 from cluster.admin.loading.key_router import KeyRouter, Work
 from cluster.admin.loading.libraries import compare_libraries, load_libraries, read_libraries
 from cluster.admin.loading.payloads import CannotHold, Entry, count_keys, entry_of, shape_of, single_keys
 from cluster.admin.loading.replicas import open_target
 from cluster.admin.loading.restore_capacity import capacity_error, costs_of, free_bytes, memory_of
 from cluster.admin.loading.selection import scan
+from cluster.admin.loading.source_account import SourceAccount
+from cluster.admin.loading.source_login import source_login
 from cluster.admin.loading.source_snapshot import read_snapshot
+from cluster.admin.nodes.clocks import OWN_CLOCK, TOLERANCE_MS
+from cluster.admin.nodes.copy_checks import require_fit
 from cluster.admin.nodes.databases import key_counts
 from cluster.admin.nodes.indexes import HiddenIndexes, create_indexes, read_indexes
 from cluster.admin.nodes.memory import evicts
-from cluster.admin.nodes.node_table import ownership
 from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.versions import release
-from cluster.admin.passwords import ask_password
 from cluster.admin.printable import printable_name
 from cluster.admin.tls import TlsOptions
 from cluster.base.clock import unix_ms
@@ -44,10 +45,6 @@ from cluster.slots.hashing import key_slot
 from cluster.store.persistence.rdb_format import describe_newer, is_newer
 
 _TRIES: Final = 10
-_GUESSED_BYTES: Final = 1 << 14
-"""The size of a key at a source that refuses MEMORY USAGE."""
-_TTL_ERROR_MS: Final = 2000
-"""The error of an expiry time from a source before Redis 7.0, which tells only the time that is left."""
 
 
 @attrs.frozen
@@ -74,15 +71,8 @@ def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportO
         url = Url(address, None, None, 0, target.tls is not None)
     else:
         raise UsageError("[ERR] Invalid --cluster-from host. You need to pass a valid address (ie. 120.0.0.1:7000).")
-    password = url.password if arguments.from_pass is None else arguments.from_pass
-    if arguments.from_askpass:
-        try:
-            password = ask_password("Please input import source node password: ")
-        except EOFError:
-            raise UsageError("[ERR] No password was entered.") from None
     tls = TlsOptions.of(arguments) if url.is_tls else None
-    login = Credentials(password, arguments.from_user or url.user, tls)
-    names_database = re.search(r"://.*/\d+$", arguments.from_) is not None
+    login, names_database = source_login(arguments, Credentials(url.password, url.user, tls)), url.names_database
     if names_database and arguments.all_databases:
         raise UsageError("[ERR] The URL names one database, so --all-databases cannot be used.")
     return ImportOptions(
@@ -115,8 +105,8 @@ class _Import:
         self._source = source
         self._loader = loader
         self._options = options
-        source.require_all_slots()
-        self._infos = {address: source.info(address) for address in source.masters}
+        self._account = SourceAccount(source)
+        self._infos = {node.address: node.info for node in self._account.surveys}
         self._has_exact_times = all(release(info) >= (7, 0) for info in self._infos.values())
         self._time_command = b"PEXPIRETIME" if self._has_exact_times else b"PTTL"
         self._evicts = any(map(evicts, loader.infos.values()))
@@ -127,7 +117,7 @@ class _Import:
 
     def run(self) -> None:
         self._check()
-        counts, layout = self._count_keys(), self._layout()
+        counts = self._count_keys()
         databases = sorted(counts) if self._keeps_databases else [self._options.database]
         if self._keeps_databases and databases:
             self._loader.require_database(databases[-1])
@@ -148,32 +138,26 @@ class _Import:
             self._copy_indexes()
         try:
             with StopAtNextStep(self._console, "batch") as stop:
-                self._import(databases, counts, layout == self._layout(), stop)  # An open slot needs redirections.
+                may_sync = not self._account.have_slots_moved()  # An open slot needs redirections.
+                self._import(databases, counts, may_sync, stop)
         finally:
             self._console.result({f"{name}_keys": count for name, count in self._counts.items()})
-        self._conclude(layout)
+        self._conclude()
 
     # Before and after
 
     def _check(self) -> None:
-        targets = {info.get("run_id") for info in self._loader.infos.values()}
+        sources = self._account.surveys
+        if not self._has_exact_times:  # The CLI then computes the expiry times by its own clock.
+            sources = [node._replace(clock=OWN_CLOCK) for node in sources]
+        require_fit(sources, self._loader.surveys)
         histories = {info.get("master_replid") for info in self._loader.infos.values()}
         for address, info in self._infos.items():
-            if info.get("run_id", "") in targets:
-                raise Refused(f"[ERR] {address} belongs to the source and to the target.")
             if info.get("role") == "slave" and info.get("master_replid", "") in histories:
                 raise Refused(f"[ERR] The source {address} is a replica of the target.")
-            require_loaded(address, info)
-            if self._source.is_cluster and self._is_down(address):
-                raise Refused(f"[ERR] The source {address} reports that its cluster is down, so it may lack keys.")
             if info.get("master_link_status") == "down":
                 self._console.left_out("node", str(address), "It has no link to its master, so it may lack keys.")
         self._loader.router.stale_check.require_confirmation()
-
-    def _is_down(self, address: Address) -> bool:
-        """Return whether a master serves no keys. SCAN answers even then, also while the master waits for its data."""
-        reply = call_optional(self._source.link(address), "CLUSTER", "INFO")
-        return isinstance(reply, bytes) and b"cluster_state:fail" in reply
 
     def _count_keys(self) -> Counter[int]:
         """Return the number of keys in each database of the source."""
@@ -181,14 +165,6 @@ class _Import:
         for address in self._source.masters:
             counts.update(key_counts(call_text(self._source.link(address), "INFO", "keyspace")))
         return counts
-
-    def _layout(self) -> object:
-        """Return the owners of the source's slots. While a slot is open, the result equals no other."""
-        rows = []
-        for address in self._source.masters if self._source.is_cluster else ():
-            self._source.refresh(address)
-            rows += [row for row in self._source.rows.values() if row.is_myself]
-        return object() if any(row.migrating or row.importing for row in rows) else ownership(rows)
 
     def _copy_libraries(self) -> None:
         """Give the target the function libraries of the source. The keys do not depend on the success."""
@@ -231,28 +207,20 @@ class _Import:
             for name, reason in create_indexes(target.context, target.link(target.masters[0], 0), indexes):
                 self._console.left_out("index", name, reason)
 
-    def _conclude(self, layout: object) -> None:
+    def _conclude(self) -> None:
         console, counts = self._console, self._counts
-        problems = []
         self._loader.router.stale_check.require_confirmation()
-        if layout != self._layout():
-            problems.append("Slots were being migrated at the source, so keys may be missing. Repeat the command.")
+        problems = [f"{doubt}." for doubt in (*self._account.doubts(), *self._loader.doubts())]
+        problems += ["Repeat the command."] * bool(problems)
         if counts["left_out"]:
             problems.append(f"Keys that were skipped: {counts['left_out']}.")
-        if changed := [str(address) for address in self._infos if self._has_changed(address)]:
-            problems.append(f"{', '.join(changed)} has restarted or loaded other data, so keys may be missing.")
-        if self._evicts and (evicted := self._loader.evicted_keys()):
+        if evicted := self._loader.account.evicted_keys:
             problems.append(f"The target has evicted {evicted} keys, because maxmemory is too low.")
         if console.has_left_out and not problems:
             problems.append("The items listed above were skipped.")
         if problems:
             raise Refused(f"[ERR] Imported {counts['imported']} keys. " + " ".join(problems))
         console.ok(f"[OK] Imported {counts['imported']} keys.")
-
-    def _has_changed(self, address: Address) -> bool:
-        before, now = self._infos[address], self._source.info(address)
-        has_new_master = before.get("role") == "slave" and before.get("master_replid") != now.get("master_replid")
-        return has_new_master or before.get("run_id") != now.get("run_id")
 
     # The keys
 
@@ -287,7 +255,7 @@ class _Import:
             for found in scan(self._source, address, database):
                 keys = [key for key in dict.fromkeys(found) if key not in previous]
                 replies = self._source.run(database, [(key, (b"MEMORY", b"USAGE", key)) for key in keys])
-                for batch in bounded(keys, [size if type(size) is int else _GUESSED_BYTES for size in replies]):
+                for batch in bounded(keys, [size if type(size) is int else GUESSED_BYTES for size in replies]):
                     previous = set(batch)
                     yield self._read(database, batch)
 
@@ -301,6 +269,7 @@ class _Import:
             if self._loader.router.settle():
                 self._report_imported(entries)
                 break
+            self._loader.doubts()  # A master that has restarted may lose its role again before the end.
         else:
             for entry in single_keys(entries):
                 self._leave_out(entry, "The target's master changes too often.")
@@ -350,7 +319,7 @@ class _Import:
         if self._evicts:
             self._require_capacity(entries)
         busy = loader.write(entries, replace=replace, meanwhile=meanwhile)
-        states = list(zip(busy, loader.compare(busy, 0 if self._has_exact_times else _TTL_ERROR_MS), strict=True))
+        states = list(zip(busy, loader.compare(busy, 0 if self._has_exact_times else TOLERANCE_MS), strict=True))
         loader.write([entry for entry, state in states if state is Presence.ABSENT], replace=True)
         return [entry for entry, state in states if state is Presence.DIFFERENT]
 

@@ -12,14 +12,14 @@ import contextlib
 import enum
 import hashlib
 import itertools
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, Generic, TypeAlias, TypeVar
 
 from cluster.admin.address import Address
 from cluster.admin.connection import ErrorReply, Reply, call, exchange
-from cluster.admin.errors import AdminError, Refused, ReplyError
+from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, Refused, ReplyError
 from cluster.admin.loading.equality import value_mismatch
-from cluster.admin.loading.key_router import Command, KeyRouter, Request, Work
+from cluster.admin.loading.key_router import RETRY_TIMEOUT_MS, Command, KeyRouter, Request, Work
 from cluster.admin.loading.payloads import (
     FOOTER_BYTES,
     CannotHold,
@@ -33,6 +33,7 @@ from cluster.admin.loading.payloads import (
     single_keys,
 )
 from cluster.admin.loading.replicas import find_replicas
+from cluster.admin.nodes.copy_checks import Account, Survey, require_fit, survey
 from cluster.admin.nodes.node_config import read_number
 from cluster.admin.nodes.types import has_type, module_names
 from cluster.admin.nodes.versions import hashslot_release, is_hashslot, release, version_text
@@ -53,6 +54,7 @@ GUESSED_BYTES: Final = 1 << 14
 _SLOWEST_BYTES_PER_S: Final = 1 << 20
 _LIMITS: Final = {"proto-max-bulk-len": 512 << 20, "client-query-buffer-limit": 1 << 30}
 """The defaults, for a target that refuses CONFIG."""
+_PAUSE_S: Final = 0.1
 _NAME_BYTES: Final = 100
 _EMPTY_STRING: Final = b"\0\0"
 _FIRST_WITH_CHUNKS: Final = (0, 9)
@@ -102,12 +104,15 @@ class KeyLoader:
         """Ask the nodes what they accept. Raises Refused if the target cannot take keys."""
         self.router = router
         router.require_all_slots()
-        self.infos = {address: router.info(address) for address in router.masters}
+        self.surveys = [survey(router.link(address, may_load=True)) for address in router.masters]
+        require_fit([], self.surveys)
+        self.account = Account(is_target=True)
+        self._review(self.surveys)
+        self.infos = {node.address: node.info for node in self.surveys}
         """INFO of each master, from before the first write."""
         for address, info in self.infos.items():
             if info.get("role") != "master":
                 raise Refused(f"[ERR] {address} is not a master.")
-            require_loaded(address, info)
             router.stale_check.note(address, info)
         self.replicas = find_replicas(router, self.infos)
         self.all_infos = self.infos | {replica.address: replica.info for replica in self.replicas if replica.info}
@@ -329,13 +334,35 @@ class KeyLoader:
                 states.append(Presence.SAME if is_same else Presence.DIFFERENT)
         return states
 
-    def evicted_keys(self) -> int:
-        """Return the number of keys that the masters have evicted since this loader was created."""
-        return sum(
-            max(_evicted(self.router.info(address, "stats")) - _evicted(self.infos[address]), 0)
-            for address in self.router.masters
-            if address in self.infos
-        )
+    def reopen_account(self) -> None:
+        """Forget all doubts, because every key is going to be written from now on. Evictions still count."""
+        self.doubts().clear()
+
+    def doubts(self) -> list[str]:
+        """Return the reasons for which the present masters may lack keys that they have acknowledged.
+
+        A master that restarts loses what it has not saved, and its replicas then copy that loss.
+        """
+        router = self.router
+        deadline_ms = router.context.now_ms() + RETRY_TIMEOUT_MS
+        waiting = router.masters
+        while waiting:
+            try:
+                self._review([router.context.read_with_retries(survey, router.link(waiting[0], may_load=True))])
+                del waiting[0]
+            except (CannotConnect, ConnectionLost):  # The master may be about to return, or to be replaced.
+                if router.context.now_ms() >= deadline_ms:
+                    raise
+                router.forget(waiting[0])
+                router.context.sleep_s(_PAUSE_S)
+                router.refresh()
+                waiting = router.masters
+        return self.account.doubts
+
+    def _review(self, surveys: Iterable[Survey]) -> None:
+        for node in surveys:
+            row = self.router.rows.get(node.address)
+            self.account.review(row and row.node_id, node)
 
     def flush(self) -> None:
         """Delete all keys. A key can move to a master that is done already, so every master gets the command twice."""
@@ -357,12 +384,6 @@ class KeyLoader:
         return Refused(f"[ERR] The target refuses the key {key_text(entry)}: {reply}")
 
 
-def require_loaded(address: Address, info: Mapping[str, str]) -> None:
-    """Raise Refused if a node is loading. Its numbers of keys and its memory are not final then."""
-    if info.get("loading") == "1":
-        raise Refused(f"[ERR] {address} is loading its data.", "Nothing was changed. Repeat the command afterwards.")
-
-
 def _temporary(entry: Entry) -> Entry:
     """Return the entry under the name at which its value is built. Each run uses the same one."""
     digest = hashlib.sha256(entry.key).hexdigest().encode()
@@ -376,10 +397,6 @@ def _unused_key() -> bytes:
 def _require_accepted(address: Address | None, name: str, reply: Reply) -> None:
     if isinstance(reply, ErrorReply) and not str(reply).startswith(("OOM", "MOVED", "ASK")):
         raise Refused(f"[ERR] {address} refuses {name}: {reply}", "Nothing was changed.")
-
-
-def _evicted(info: Mapping[str, str]) -> int:
-    return int(info.get("evicted_keys", 0))
 
 
 def key_text(entry: Entry) -> str:

@@ -23,6 +23,8 @@ from cluster.admin.loading.restore_coverage import slots_to_spare, uncovered_slo
 from cluster.admin.loading.restore_files import Portion, RestoreFiles, Unreadable
 from cluster.admin.loading.restore_users import UserPlan, plan_users
 from cluster.admin.loading.selection import Selection, selected_keys, short_slots_text
+from cluster.admin.nodes.clocks import OWN_CLOCK
+from cluster.admin.nodes.copy_checks import SET_THE_CLOCKS
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.indexes import Indexes
 from cluster.admin.nodes.node_table import ALL_SLOTS, slots_text
@@ -200,6 +202,7 @@ def batches(
 
 def check_target(console: Console, files: RestoreFiles, plan: Plan, loader: KeyLoader, options: RestoreOptions) -> None:
     """Complete the plan. Raises Refused if the restore would fail, or would lose keys that it must keep."""
+    _require_same_time(console, files, plan, loader)
     if plan.databases:
         loader.require_database(max(plan.databases))
     freed: Counter[Address] | None = Counter() if options.is_partial else None  # None: all keys make room.
@@ -217,6 +220,22 @@ def check_target(console: Console, files: RestoreFiles, plan: Plan, loader: KeyL
     if files.manifest is not None and (options.users or (options.users is None and not options.is_partial)):
         plan.users = plan_users(loader, files.manifest, files.user_lines(), is_forced=bool(options.users))
     _report_unresponsive_nodes(console, plan, loader)
+
+
+def _require_same_time(console: Console, files: RestoreFiles, plan: Plan, loader: KeyLoader) -> None:
+    """Raise Refused if a key has expired by one clock but not by another. The CLI or the target would drop it."""
+    for node in loader.surveys:
+        if node.clock and (lead_ms := node.clock.lead_ms(OWN_CLOCK) or -OWN_CLOCK.lead_ms(node.clock)):
+            early_ms, late_ms = sorted((now_ms := unix_ms(), now_ms + lead_ms))
+            for batch in batches(console, "Checking expiry times (KB)", files, plan.selection, with_expired=True):
+                for entry in batch:
+                    if has_expired(entry, late_ms) and not has_expired(entry, early_ms):
+                        relation = f"{abs(lead_ms) / 1000:.0f} seconds {'ahead of' if lead_ms > 0 else 'behind'}"
+                        raise Refused(
+                            f"[ERR] The clock of {node.address} is {relation} this machine, so the key "
+                            f"{key_text(entry)} has expired by only one of them.",
+                            SET_THE_CLOCKS,
+                        )
 
 
 def _plan_deletion(

@@ -11,6 +11,7 @@ from cluster.admin.connection import Link, read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
 from cluster.admin.inspection.doctor_differences import SETTINGS, comparable
+from cluster.admin.membership.hand_over_compatibility import lost_compatibility
 from cluster.admin.nodes.durable_shards import rules_of
 from cluster.admin.nodes.indexes import HiddenIndexes, passes_indexes_on, read_indexes
 from cluster.admin.nodes.memory import memory_shortage
@@ -89,6 +90,7 @@ def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> 
         # A replica skips the commands that it does not know. Hashslot reads all formats, and writes the oldest.
         if not (is_hashslot(before) or is_hashslot(after)) and release(after)[:2] < release(before)[:2]:
             texts.append(f"runs version {version_text(after)}, which can miss writes of version {version_text(before)}")
+        texts += lost_compatibility(old.link, before, new.link, after)
         if has_plain_port(before) and not has_plain_port(after):
             texts.append("has no cluster-plain-port, so standalone clients cannot use it")
         losses += [f"{new.address} {text}" for text in texts]

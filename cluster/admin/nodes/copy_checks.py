@@ -98,34 +98,29 @@ def clock_hazard(sources: Iterable[Survey], targets: Sequence[Survey]) -> str:
 
 @attrs.define
 class Account:
-    """The first survey of each node of one side, and the reasons to doubt that the nodes still have their keys."""
+    """The last survey of each node of one side, and the reasons to doubt that the nodes still have their keys."""
 
-    trusts_durable_shards: bool = False
-    """True for a target. A durable shard keeps acknowledged writes through a restart, but no cursor of SCAN."""
+    is_target: bool = False
+    """A durable shard keeps acknowledged writes through a restart, but a source also needs its cursor of SCAN."""
     doubts: list[str] = attrs.field(factory=list)
     """Sentences without their full stop."""
-    _first: dict[Hashable, Survey] = attrs.field(factory=dict)
-    _evictions: dict[Hashable, int] = attrs.field(factory=dict)
-
-    @property
-    def evicted_keys(self) -> int:
-        return sum(self._evictions.values())
+    evicted_keys: int = 0
+    _last: dict[Hashable, Survey] = attrs.field(factory=dict)
 
     def review(self, name: Hashable, now: Survey) -> None:
-        """Compare a node with its first survey, which may be this one. ``name`` must outlast a restart."""
-        first = self._first.setdefault(name, now)
-        evicted = int(now.info.get("evicted_keys", 0)) - int(first.info.get("evicted_keys", 0))
-        self._evictions[name] = max(evicted, 0)
-        if now.info.get("run_id") != first.info.get("run_id"):
-            event = "" if self.trusts_durable_shards and now.is_durable else "has restarted"
-        elif now.flushes > first.flushes:
+        """Compare a node with its previous survey, if it has one. ``name`` must outlast a restart."""
+        before, self._last[name] = self._last.get(name, now), now
+        self.evicted_keys += max(int(now.info.get("evicted_keys", 0)) - int(before.info.get("evicted_keys", 0)), 0)
+        if now.info.get("run_id") != before.info.get("run_id"):
+            event = "" if self.is_target and now.is_durable else "has restarted"
+        elif now.flushes > before.flushes:
             event = "has run FLUSHALL, FLUSHDB or SWAPDB"
-        elif now.info.get("role") == first.info.get("role") == "slave" and _history(now) != _history(first):
-            event = "has loaded other data"
+        elif now.info.get("role") == before.info.get("role") == "slave" and _history(now) != _history(before):
+            event = "" if self.is_target else "has loaded other data"
         else:
             event = ""
-        if event and (doubt := f"{now.address} {event} meanwhile, so keys may be missing") not in self.doubts:
-            self.doubts.append(doubt)
+        if event:
+            self.doubts.append(f"{now.address} {event} meanwhile, so keys may be missing")
 
 
 def _history(node: Survey) -> str | None:

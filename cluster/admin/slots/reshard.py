@@ -30,7 +30,6 @@ from cluster.admin.passwords import without_logins
 from cluster.admin.slots.atomic_migration import Cancelled, OutcomeUnknown, PlanOutdated
 from cluster.admin.slots.key_migration import MigrationOptions
 from cluster.admin.slots.migration_jobs import Job, describe_job, jobs_of
-from cluster.admin.slots.slot_costs import keys_by_slot
 from cluster.admin.slots.transfer_checks import Route
 from cluster.admin.slots.transfers import Transfers
 from cluster.base.shell_commands import cli_command
@@ -358,7 +357,7 @@ def execute(transfers: Transfers, plan: ReshardPlan, routes: Sequence[Route]) ->
             work.move(route)
         transfers.settle()
         bar.show(len(plan.moves))
-    if bar.replaces_lines:
+    if bar.replaces_lines and not console.has_left_out:
         seconds = (context.now_ms() - started_ms) / 1000
         target = routes[-1].target.master if routes else transfers.view.node(plan.target_id)
         moved = f"{counted(work.done, 'slot')} with {counted(work.key_count, 'key')}"
@@ -389,8 +388,7 @@ class Work:
         """Move the slots in one job. Return False if they must go key by key."""
         pending = f"The nodes may still move {len(route.slots)} more."
         try:
-            self.transfers.begin(route)
-            counts = keys_by_slot(route.source.master, route.slots) if route.is_atomic and self.is_reshard else {}
+            counts = self.transfers.begin(route)
             if not self.transfers.migrate_atomically(route, self.bar, self.done, self.stop):
                 return False
         except Cancelled:

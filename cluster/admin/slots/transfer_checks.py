@@ -1,6 +1,6 @@
 """The one check of source and target that every command passes before it moves a slot.
 
-It covers durability, memory and functions, and through migration_checks.py databases and versions.
+It adds durability, memory and functions to nodes/copy_checks.py. migration_checks.py covers databases and versions.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
+from cluster.admin.nodes.copy_checks import require_fit, survey
 from cluster.admin.nodes.databases import require_databases
 from cluster.admin.nodes.durable_shards import rules_of
 from cluster.admin.nodes.memory import may_evict_for, used_bytes
@@ -55,6 +56,8 @@ def require_safe(
     arrivals: dict[Shard, list[Route]] = defaultdict(list)
     for route in context.console.track("Checking the plan", routes):
         source, target = route.source.master, route.target.master
+        if not route.is_open:
+            require_fit([survey(source.link)], [survey(target.link)], copies_deadlines=route.is_atomic)
         for member in () if route.is_open else route.target.members:  # A Redis replica would use database 0 instead.
             require_databases(source, member)
         require_readable(source, target, set(route.slots), is_key_by_key=not route.is_atomic)

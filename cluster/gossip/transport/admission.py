@@ -60,7 +60,7 @@ class Admission:
         self._password_hashes: Sequence[bytes] | None = None
         self._vouched_until_ms: dict[str, int] = {}
         self._last_heard: dict[str, tuple[str, int]] = {}
-        """For each present or former unproven member, its IP address, and the time of its last message or membership."""
+        """For each present or former unproven member: its IP address, and when it was last a member or was heard."""
         self._now_ms = 0
         self.has_new_keys = False
         """True if the current keys have changed, and the bus has not renewed its links yet."""

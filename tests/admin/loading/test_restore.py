@@ -353,7 +353,9 @@ def test_keys_that_a_master_loses_with_the_connection_are_sent_again(
     source.call("SET", "last", 1)
     digest = source.call("DEBUG", "DIGEST")
     words = [saved(source, file)] if command == "restore" else ["--from", source.address]
-    lose = Before("INFO", "replication", lambda: run(target, [("FLUSHALL",), ("CLIENT", "KILL", "TYPE", "normal")]))
+    lose = Before(
+        "INFO", "replication", lambda: run(target, [("DEL", *"abcd", "last"), ("CLIENT", "KILL", "TYPE", "normal")])
+    )
     tool(command, target.address, *words, before=lose)
     assert target.call("DEBUG", "DIGEST") == digest
 
