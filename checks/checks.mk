@@ -22,6 +22,7 @@ chaos: $(VENV)/.development redis
 	$(BIN)/python -m checks.chaos --minutes $(MINUTES) --seed $(SEED) $(addprefix --increments ,$(INCREMENTS))
 	$(BIN)/python -m checks.routines --minutes $(MINUTES) --seed $(SEED)
 	$(BIN)/python -m checks.backups
+	$(BIN)/python -m checks.compare
 	$(BIN)/python -m checks.tool_faults --seed $(SEED)
 	$(BIN)/python -m checks.forming --seed $(SEED)
 	$(BIN)/python -m checks.busy_moments

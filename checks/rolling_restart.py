@@ -25,7 +25,7 @@ from typing import Any, Final
 from tests.support.certificates import shared_certificates
 from tests.support.clusters import NOT_YET, ClusterFixture
 from tests.support.restarts import restart_command
-from tests.support.servers import REPOSITORY, Server
+from tests.support.servers import REPOSITORY, Server, hashslot_cli
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError, encode
 
@@ -153,6 +153,10 @@ def _check(options: argparse.Namespace, fault: str) -> bool:
             counter.start()
         is_done = trial.run() and set(trial.restarted) == set(cluster.nodes) and all(map(_is_master, masters))
         is_done &= options.durable or _persistence(cluster) == settings
+        compared = hashslot_cli("compare", masters[0].address, "--replicas", *login)
+        if is_done and compared.returncode:
+            is_done = False
+            print(compared.stdout + compared.stderr)
         for counter in counters:
             counter.is_stopped = True
             counter.join()

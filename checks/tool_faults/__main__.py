@@ -20,7 +20,7 @@ from typing import Final
 
 from checks.tool_faults.faults import FAULTS, OTHER_VERSION
 from checks.tool_faults.jobs import JOBS
-from checks.tool_faults.runs import Case, is_possible, report
+from checks.tool_faults.runs import cases_of, report
 from tests.support import real_servers
 
 _PROGRAM: Final = "python -m checks.tool_faults"
@@ -32,6 +32,7 @@ def main(arguments: list[str]) -> int:
     add = parser.add_argument
     add("--job", action="append", help=f"{', '.join(JOBS)}, or a pattern; repeatable (default: all)")
     add("--fault", action="append", choices=FAULTS, help="repeatable (default: all)")
+    add("--victim", help="of the faults that strike each node in turn, only the run for this role")
     add("--seed", type=int, default=0, help="the first seed (default: 0)")
     add("--seeds", type=int, default=1, help="the number of seeds (default: 1)")
     add("--processes", type=int, default=3, help="runs at the same time (default: 3)")
@@ -39,7 +40,8 @@ def main(arguments: list[str]) -> int:
     options = parser.parse_args(arguments)
     jobs = [job for job in JOBS if any(fnmatch.fnmatch(job, pattern) for pattern in options.job or "*")]
     faults, seeds = options.fault or FAULTS, range(options.seed, options.seed + options.seeds)
-    cases = [Case(job, fault, seed) for seed in seeds for job in jobs for fault in faults if is_possible(job, fault)]
+    cases = [case for seed in seeds for job in jobs for fault in faults for case in cases_of(job, fault, seed)]
+    cases = [case for case in cases if options.victim in (None, case.victim)]
     if not cases:
         parser.error("no case matches")
     reason = real_servers.real_redis_missing() or real_servers.missing(real_servers.VALKEY_9_1)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import resource
 import shutil
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 import attrs
@@ -26,6 +28,11 @@ class Trouble:
     """The tool's connections to these ports break, and new ones are refused."""
     unresponsive_ports: set[int] = attrs.field(factory=set)
     """The tool gets its timeout at once when it waits for these ports."""
+    synced_bytes: dict[Path, int] = attrs.field(init=False)
+    """The sizes of the victim's append-only files before the command."""
+
+    def __attrs_post_init__(self) -> None:
+        self.synced_bytes = {path: path.stat().st_size for path in self.victim.directory.glob("appendonlydir/*.aof")}
 
 
 Heal = Callable[[], object]
@@ -51,6 +58,23 @@ def _nothing(_trouble: Trouble) -> Heal:
 def _down(trouble: Trouble) -> Heal:
     trouble.victim.kill9()
     return trouble.victim.start
+
+
+def _crash(trouble: Trouble) -> Heal:
+    """Kill the victim, and start it again before the tool's next request."""
+    trouble.victim.kill9()
+    trouble.victim.start()
+    return lambda: None
+
+
+def _power_cut(trouble: Trouble) -> Heal:
+    """Do the same as ``_crash``, but lose the writes since the command's start, as ``appendfsync no`` allows."""
+    trouble.victim.kill9()
+    for path, size_bytes in trouble.synced_bytes.items():
+        if path.exists():
+            os.truncate(path, min(size_bytes, path.stat().st_size))
+    trouble.victim.start()
+    return lambda: None
 
 
 def _loading(trouble: Trouble) -> Heal:
@@ -115,9 +139,13 @@ def _while_running(server: Server, heal: Heal) -> Heal:
 OTHER_VERSION: Final = "other-version"
 EMPTY: Final = "empty"
 NONE: Final = "none"
+CRASH: Final = "crash"
+POWER_CUT: Final = "power-cut"
 FAULTS: Final = {
     NONE: Fault(_nothing, is_from_start=True, skips_waits=False),  # The control: each command must succeed.
     "down": Fault(_down, "IOERR .* target instance"),  # MIGRATE names the target by its role, as in Redis.
+    CRASH: Fault(_crash, "IOERR .* target instance", skips_waits=False),
+    POWER_CUT: Fault(_power_cut, skips_waits=False),
     "loading": Fault(_loading, "LOADING|loading its data"),
     "full": Fault(_full, r"\bOOM\b|maxmemory"),
     OTHER_VERSION: Fault(_nothing, is_from_start=True, skips_waits=False),  # The victim is Redis 7.0 or Valkey 9.1.

@@ -10,7 +10,7 @@ import attrs
 
 from checks.tool_faults import contents
 from checks.tool_faults.contents import Contents, Entry, Key, differences, lacking_libraries, lacking_users, read_keys
-from checks.tool_faults.site import CLUSTER, FEW, SLOTS_OF, Site, wait_for_copy
+from checks.tool_faults.site import CLUSTER, FEW, ORACLE, SLOTS_OF, Site, wait_for_copy
 from checks.tool_faults.tool import run_cli
 from cluster.admin.membership.rolling_restart_plan import Progress
 from tests.support.clusters import LONG_NODE_TIMEOUT, SLOTS, key_slot, nodes_seen_by
@@ -51,6 +51,12 @@ class Job:
     """True if the same command, after ``fix``, finishes the job when the fault has ended."""
     bystanders: Sequence[str] = ()
     """The roles that the command does not use. They get no fault."""
+    moves_data: bool = False
+    """True if the job has an oracle, and meets a crash of each node."""
+
+    @property
+    def victims(self) -> list[str]:
+        return [role for role in self.roles if role not in self.bystanders]
 
 
 # --- conditions -------------------------------------------------------------------------------------------------------
@@ -81,15 +87,22 @@ def _holds(site: Site, expected: Contents, contact: str = "second") -> list[str]
     return differences("the cluster", expected.keys, found) + _extras(site, expected, contact)
 
 
-def _copies(site: Site, contact: str = "second") -> list[str]:
-    """Compare the keys of each replica with those of its master."""
-    by_port = {node.port: node for node in site.members(contact)}
-    masters = {node: node.call("ROLE") for node in by_port.values()}
-    return [
-        f"the replica {node.address} has other keys than its master"
-        for node, role in masters.items()
-        if role[0] == b"slave" and contents.names_on(node) != contents.names_on(by_port[role[2]])
-    ]
+def _compare(*words: object) -> list[str]:
+    ending = run_cli(["compare", *map(str, words)])
+    return _unless(ending.status == 0, f"compare finds a difference: {(ending.out + ending.err)[-600:]}")
+
+
+def _equals(site: Site, expected: Contents, contact: str = "second") -> list[str]:
+    """Let ``compare`` hold each replica against its master, and the cluster against the oracle if there is one."""
+    has_replicas = any(view.master_id for view in nodes_seen_by(site[contact]).values())
+    problems = _compare(site.address(contact), "--replicas") if has_replicas else []
+    if oracle := site.servers.get(ORACLE):
+        oracle.call("FLUSHALL")
+        oracle.call("FUNCTION", "FLUSH")
+        contents.write_keys(oracle, expected.keys)
+        contents.write_extras(oracle, expected)
+        problems += _compare(oracle.address, site.address(contact))
+    return problems
 
 
 def _unless(is_true: object, problem: str) -> list[str]:
@@ -102,7 +115,7 @@ def _keeping(site: Site, words: Sequence[object], effect: Callable[[], list[str]
     def is_kept() -> list[str]:
         return _holds(site, site.data, contact)
 
-    return Task(words, lambda: is_kept() + _copies(site, contact) + effect(), is_kept)
+    return Task(words, lambda: is_kept() + effect() or _equals(site, site.data, contact), is_kept)
 
 
 def _filled(site: Site) -> str:
@@ -326,6 +339,7 @@ def _backup(site: Site) -> Task:
         if ending.status != 0:
             return [f"the backup cannot be restored: {ending.out}{ending.err}"]
         problems = differences("the backup", site.data.keys, _keys(site, "spare", site.data.keys))
+        problems += _compare(directory, contact) + _compare(directory, site.address("spare"))
         return problems + lacking_users(site["spare"], site.data) + lacking_libraries(site["spare"], site.data)
 
     return _keeping(site, ["backup", contact, directory], effect)
@@ -350,7 +364,7 @@ def _restore(*, replaces: bool) -> Callable[[Site], Task]:
 
         def is_done() -> list[str]:
             kept = Contents(users=own.users, libraries={} if replaces else own.libraries)
-            return _holds(site, saved | kept) + _copies(site)
+            return _holds(site, saved | kept) or _equals(site, saved | Contents(libraries=own.libraries))
 
         def is_kept() -> list[str]:
             """Demand the old keys, or all new ones. If a fault hits --replace half way, a repetition must finish."""
@@ -379,7 +393,8 @@ def _import(site: Site) -> Task:
         return differences("the source", data.keys, _keys(site, "source", data.keys))
 
     def is_done() -> list[str]:
-        return source_problems() + _holds(site, site.data | attrs.evolve(data, users={})) + _copies(site)
+        expected = site.data | attrs.evolve(data, users={})
+        return source_problems() + _holds(site, expected) or _equals(site, expected)
 
     def is_kept() -> list[str]:
         found = _keys(site, "second", (site.data | data).keys)
@@ -417,28 +432,28 @@ JOBS: Final = {
     "create": Job(_create, 8, ("new", "new-2", "new-3"), is_repeatable=False),
     "meet": Job(_meet, 1, _WITH_NEW),
     "add-node": Job(_add_node(as_replica=False), 4, _WITH_NEW, is_repeatable=False),
-    "add-node --slave": Job(_add_node(as_replica=True), 4, _WITH_NEW, is_repeatable=False),
-    "replicate": Job(_replicate, 1),
+    "add-node --slave": Job(_add_node(as_replica=True), 4, _WITH_NEW, is_repeatable=False, moves_data=True),
+    "replicate": Job(_replicate, 1, moves_data=True),
     "del-node": Job(_del_node("replica"), 3, is_repeatable=False),
-    "del-node --move-slots": Job(_del_node("second", "--move-slots"), 4, is_repeatable=False),
-    "hand-over": Job(_hand_over, 9, _WITH_NEW, is_repeatable=False),
-    "shrink": Job(_shrink, 5),
+    "del-node --move-slots": Job(_del_node("second", "--move-slots"), 4, is_repeatable=False, moves_data=True),
+    "hand-over": Job(_hand_over, 9, _WITH_NEW, is_repeatable=False, moves_data=True),
+    "shrink": Job(_shrink, 5, moves_data=True),
     "switchover": Job(_switchover, 2, is_repeatable=False),
     "shutdown": Job(_shutdown, 8),
     "rolling-restart": Job(_rolling_restart, 4, _WITH_NEW),
-    "reshard": Job(_reshard(), 1),
-    "reshard --key-by-key": Job(_reshard(*_KEY_BY_KEY), 10),
-    "rebalance": Job(_rebalance(), 1),
-    "rebalance --key-by-key": Job(_rebalance(*_KEY_BY_KEY), 10),
-    "fix": Job(_fix, 6),
+    "reshard": Job(_reshard(), 1, moves_data=True),
+    "reshard --key-by-key": Job(_reshard(*_KEY_BY_KEY), 10, moves_data=True),
+    "rebalance": Job(_rebalance(), 1, moves_data=True),
+    "rebalance --key-by-key": Job(_rebalance(*_KEY_BY_KEY), 10, moves_data=True),
+    "fix": Job(_fix, 6, moves_data=True),
     "copy-config": Job(_copy_config, 3),
     "config set": Job(_config_set, 6),
     "call": Job(_call, 2),
     "set-timeout": Job(_set_timeout, 6),
-    "backup": Job(_backup, 6, (*CLUSTER, "spare"), bystanders=("spare",)),
-    "restore": Job(_restore(replaces=False), 12, _WITH_SOURCE, bystanders=("source",)),
-    "restore --replace": Job(_restore(replaces=True), 14, _WITH_SOURCE, bystanders=("source",)),
-    "import": Job(_import, 5, _WITH_SOURCE),
+    "backup": Job(_backup, 6, (*CLUSTER, "spare"), bystanders=("spare",), moves_data=True),
+    "restore": Job(_restore(replaces=False), 12, _WITH_SOURCE, bystanders=("source",), moves_data=True),
+    "restore --replace": Job(_restore(replaces=True), 14, _WITH_SOURCE, bystanders=("source",), moves_data=True),
+    "import": Job(_import, 12, _WITH_SOURCE, moves_data=True),
     "slowlog": Job(_slowlog, 3),
     "bigkeys": Job(_bigkeys, 2),
 }

@@ -12,9 +12,9 @@ from typing import Final
 
 import attrs
 
-from checks.tool_faults.faults import EMPTY, FAULTS, NONE, OTHER_VERSION, Trouble
+from checks.tool_faults.faults import CRASH, EMPTY, FAULTS, NONE, OTHER_VERSION, POWER_CUT, Trouble
 from checks.tool_faults.jobs import JOBS, Task
-from checks.tool_faults.site import CLUSTER, Site, started
+from checks.tool_faults.site import CLUSTER, ORACLE, Site, started
 from checks.tool_faults.tool import Director, Ending, Moment, run_cli
 from cluster.admin.command_line import help_text
 from tests.support.clusters import NOT_YET
@@ -38,9 +38,13 @@ class Case:
     job: str
     fault: str
     seed: int
+    victim: str = ""
+    """The victim's role, if the seed does not choose it."""
 
     def __str__(self) -> str:
-        return f"--job '{self.job}' --fault {self.fault} --seed {self.seed}"
+        return f"--job '{self.job}' --fault {self.fault} --seed {self.seed}" + f" --victim {self.victim}" * bool(
+            self.victim
+        )
 
 
 @attrs.frozen
@@ -64,12 +68,17 @@ class Outcome:
         )
 
 
-def is_possible(job: str, fault: str) -> bool:
-    """Return whether a job can meet a fault.
+def cases_of(job: str, fault: str, seed: int) -> list[Case]:
+    """Return the runs of a job under a fault. A command that moves data meets a crash of each of its nodes.
 
     An empty master needs a cluster with keys. The two jobs about its unresponsive replica would test nothing.
+    The power cut would also undo an fsync, on which slot migrations rely.
     """
-    return fault != EMPTY or ("replica" in JOBS[job].roles and job not in ("del-node", "replicate", "restore"))
+    if fault in (CRASH, POWER_CUT):
+        is_met = JOBS[job].moves_data and (fault == CRASH or job.startswith(("import", "restore")))
+        return [Case(job, fault, seed, role) for role in JOBS[job].victims if is_met]
+    is_met = fault != EMPTY or ("replica" in JOBS[job].roles and job not in ("del-node", "replicate", "restore"))
+    return [Case(job, fault, seed)] * is_met
 
 
 def run(case: Case, patience_s: float = PATIENCE) -> Outcome:
@@ -105,14 +114,15 @@ def _attempt(case: Case, steps: int, patience_s: float, real_sleeps: int) -> Out
     """Return the outcome, or a lower number of steps if the fault did not strike."""
     job, fault, rng = JOBS[case.job], FAULTS[case.fault], random.Random(str(case))
     is_other = case.fault == OTHER_VERSION
-    victims = [role for role in job.roles if role not in job.bystanders]
+    victims = job.victims
     victims += [role for role in victims if role != "replica"]  # Most commands do little with a replica.
     role, kind = "first" if case.fault == EMPTY else rng.choice(victims), rng.choice(_OTHER_KINDS)
     step = 0 if rng.random() < 0.25 else round(0.5 + rng.random() * steps)
+    role, step = (case.victim, step or min(steps, 1)) if case.victim else (role, step)
     moment = Moment(step, rng.choice((None, None, 0, 5, 30)), rng.choice((None, None, 3)))
     moment = Moment(0) if fault.is_from_start else moment
     OurNode.is_forked = True
-    with started(job.roles, {role: kind} if is_other else {}, rng) as site:
+    with started((*job.roles, *[ORACLE] * job.moves_data), {role: kind} if is_other else {}, rng) as site:
         task = job.prepare(site)
         site.was_sound_at_start = moment.step > 0
         director, words = Director(fault, Trouble(site, site[role]), moment, real_sleeps), _words(task)

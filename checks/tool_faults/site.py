@@ -24,6 +24,8 @@ from tests.support.waiting import eventually
 CLUSTER: Final = ("first", "second", "replica")
 """The roles of the cluster's nodes. ``replica`` follows ``first``. Roles that begin with "new" are empty nodes in
 cluster mode, and the other roles are single servers."""
+ORACLE: Final = "oracle"
+"""A single server that gets the expected contents, so that ``compare`` can hold the cluster against it."""
 FEW: Final = 12
 SLOTS_OF: Final = {"first": range(SLOTS - FEW), "second": range(SLOTS - FEW, SLOTS)}
 

@@ -18,7 +18,7 @@ import attrs
 
 from checks.tool_faults.faults import Fault, Heal, Trouble
 from cluster.admin.cli_context import Context
-from cluster.admin.loading import source_snapshot
+from cluster.admin.loading import key_loader, source_snapshot
 from tools.redis_cluster_cli import main
 
 _STEP: Final = re.compile(
@@ -179,12 +179,14 @@ class _WatchedSocket(socket.socket):
 
 @mock.patch.object(source_snapshot, "KEYS_PER_S", 1)
 def run_cli(words: Sequence[str]) -> Ending:
-    """Run the tool without a terminal. ``import`` takes any source for a large one."""
+    """Run the tool without a terminal. ``import`` takes any source for a large one, and needs several batches."""
+    batches = mock.patch.object(key_loader, "BATCH_KEYS", 10) if words[0] == "import" else contextlib.nullcontext()
     out, err = io.StringIO(), io.StringIO()
     status: int | None = None
     with contextlib.redirect_stdout(out), contextlib.redirect_stderr(err), mock.patch("sys.stdin", io.StringIO()):
         try:
-            status = main(words)
+            with batches:
+                status = main(words)
         except Exception:
             traceback.print_exc()
     return Ending(status, out.getvalue(), err.getvalue())

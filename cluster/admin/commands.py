@@ -60,10 +60,10 @@ def _runs(name: str, *, waits_for_loads: bool = False, takes_addresses: bool = F
             # A dry run changes nothing.
             context.waits_for_loads = waits_for_loads and not getattr(arguments, "simulate", False)
             context.assumes_yes = getattr(arguments, "yes", False)
-            if any("," in word for word in arguments.words[:2]) or name == "create":
-                _choose_contact(context, name, arguments)
             if name in _CHANGING_KEYS:
                 _require_database_0(name, arguments)
+            if any("," in word for word in arguments.words[:2]) or name == "create":
+                _choose_contact(context, name, arguments)
             count = len(arguments.words) if takes_addresses else 1
             arguments.words[:count] = [without_url(context, word) for word in arguments.words[:count]]
             return runner(context, arguments)
@@ -90,7 +90,9 @@ def _choose_contact(context: Context, name: str, arguments: argparse.Namespace) 
 
 def _require_database_0(name: str, arguments: argparse.Namespace) -> None:
     """Refuse a URL that ends with another database. ``call URL/2 FLUSHDB`` would otherwise empty database 0."""
-    urls = [parse_url(word) for word in arguments.words[:1] if is_url(word)]
+    from cluster.admin.contacts import addresses_in
+
+    urls = [parse_url(word) for word in addresses_in(arguments.words[0]) if is_url(word)]
     for url in filter(None, (*urls, getattr(arguments, "url", None))):
         if url.database:
             raise UsageError(

@@ -105,7 +105,6 @@ class ModelNode:
 
     def do_info(self, _command: Sequence[bytes]) -> Reply:
         fields = {"cluster_enabled": int(self.cluster_enabled), "master_link_status": "up", "run_id": self.node_id}
-        fields["role"] = "slave" if self.master_id else "master"
         fields |= {"availability_zone": self.zone} if self.zone else {}
         for index, keys in {0: self.data, **self.other_databases}.items():
             fields |= {f"db{index}": f"keys={len(keys)},expires=0,avg_ttl=0"} if keys else {}

@@ -30,7 +30,7 @@ from tests.admin.fake_user import FakeUser, person_at
 from tests.support.costs import counted_calls
 
 CONTACT = Address("10.0.0.1", 1)
-INFO = b"cluster_enabled:1\r\nrole:master\r\nmaster_link_status:up\r\n"
+INFO = b"cluster_enabled:1\r\nmaster_link_status:up\r\n"
 REPLIES = {"INFO": INFO, "CLUSTER INFO": b"cluster_state:ok\r\n", "DBSIZE": 0, "CLUSTER COUNTKEYSINSLOT": 0}
 
 

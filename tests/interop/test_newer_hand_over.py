@@ -18,7 +18,12 @@ from tests.support.writers import ContinuousWriter
 pytestmark = pytest.mark.newer_servers
 
 KEYS = [f"written:{number}" for number in range(100)]
-WAY: tuple[Kind, ...] = ("ours", "valkey-9.1", "ours", "redis-8.0")
+WAY: tuple[tuple[Kind, dict[str, str]], ...] = (
+    ("ours", {"compatible_with": "redis-8.0"}),
+    ("valkey-9.1", {}),
+    ("ours", {"compatible_with": "valkey-9.1"}),
+    ("redis-8.0", {}),
+)
 
 
 def fill(masters: Sequence[Server]) -> None:
@@ -42,8 +47,8 @@ def test_from_redis_8_to_valkey_9_and_back_under_load() -> None:
         fill(old)
         expected = unchanging_data(old)
         stages = [
-            [stack.enter_context(make_server(kind, cluster=True, cluster_node_timeout=10_000)) for _ in old]
-            for kind in WAY
+            [stack.enter_context(make_server(kind, cluster=True, cluster_node_timeout=10_000, **mode)) for _ in old]
+            for kind, mode in WAY
         ]
 
         direct = hashslot_cli("hand-over", "--yes", old[0].address, *(node.address for node in stages[1]))

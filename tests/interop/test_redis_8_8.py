@@ -103,7 +103,7 @@ def test_a_replica_follows_under_any_setting_and_names_what_it_cannot_hold(real:
 
 
 def test_hand_over_refuses_an_array_and_works_without_it(old: Server) -> None:
-    with OurNode(cluster=True, cluster_node_timeout=_CALM_MS) as new:
+    with OurNode(cluster=True, cluster_node_timeout=_CALM_MS, compatible_with="redis-8.0") as new:
         eventually(lambda: old.cluster_info()["cluster_state"] == "ok")
         old.call("ARSET", "rows", 0, "x")
         refusal = hashslot_cli("hand-over", "--yes", old.address, new.address)
@@ -111,6 +111,7 @@ def test_hand_over_refuses_an_array_and_works_without_it(old: Server) -> None:
         assert members([old]) == {old.port}
 
         old.call("DELEX", "rows")
+        old.call("CONFIG", "RESETSTAT")  # Otherwise ARSET would count as a command that clients need.
         run(old, _OPTIONS_BEHIND_FIELDS)
         expected = data(old, (0,))
         hand_over([old], [new])

@@ -15,6 +15,7 @@ from cluster.admin.comparing.scan import CATCH_UP_MS, Outcome, compare_sides
 from cluster.admin.comparing.sides import Backup, Node, Servers
 from cluster.admin.comparing.suspects import SUSPECTS_MAX
 from cluster.admin.connection import Credentials
+from cluster.admin.contacts import first_answering
 from cluster.admin.errors import Aborted, Refused, UsageError
 from cluster.admin.loading.equality import Mismatch
 from cluster.admin.loading.key_router import KeyRouter
@@ -86,7 +87,7 @@ def _operand(context: Context, arguments: argparse.Namespace, word: str) -> Oper
         return Operand(word, url.address, login._replace(tls=tls), url.database if url.names_database else None)
     if MACHINE.files.exists(word):
         return Operand(word, None, given, None)
-    if (address := parse_address(word)) is None:
+    if (address := parse_address(first_answering(context, word))) is None:
         raise UsageError(f"[ERR] {without_logins(word)} is neither an address nor an existing backup.")
     return Operand(word, address, given, None)
 

@@ -68,7 +68,7 @@ def require_data_server(node: Survey) -> None:
         raise Refused(f"[ERR] {node.address} is a Sentinel, which has no keys.", "Give the address of its master.")
     if node.info.get("loading") == "1":
         raise Refused(f"[ERR] {node.address} is loading its data.", "Nothing was changed. Repeat the command later.")
-    if "role" not in node.info:
+    if "role" not in node.info and node.info.get("cluster_enabled") != "1":
         raise Refused(
             f"[ERR] {node.address} does not report a role in INFO, so it may be a proxy that shows only some keys.",
             "Give the address of a server.",

@@ -97,7 +97,7 @@ def test_slots_move_key_by_key_to_a_clock_that_is_ahead_and_doctor_names_it() ->
 
 
 @pytest.mark.parametrize(
-    "words", ["import {} --from a:1", "-u {} import --from a:1", "restore {} x", "call {} FLUSHDB"]
+    "words", ["import {} --from a:1", "-u {} import --from a:1", "restore {} x", "call redis://a,{} FLUSHDB"]
 )
 @pytest.mark.ci
 def test_url_with_another_database_is_refused_before_any_connection(words: str) -> None:

@@ -29,9 +29,10 @@ OURS = {"hashslot_version": "0.10.0"}
     ],
 )
 def test_hand_over_names_the_mode_that_keeps_the_behaviour_of_the_old_node(old, new, expected: str) -> None:
-    text = lost_mode(old, new)
+    text = lost_mode(old, new, has_run_scripts=True)
 
     assert expected in text and bool(text) is bool(expected)
+    assert lost_mode(old, new, has_run_scripts=False) == (text if "hashslot_version" in new else "")
 
 
 @pytest.mark.slow
