@@ -96,10 +96,11 @@ def vote_refusal(ctx: Context, candidate: Node, header: Header) -> str | None:
 def _may_vote_again(ctx: Context, master: Node, candidate: Node, header: Header) -> bool:
     """Extension: a manual failover need not wait, and by default neither does the replica that got the last vote.
 
-    Neither can split the votes among several replicas.
+    Neither can split the votes among several replicas. The election after a lost disk looks like a manual one, but no
+    operator has chosen the candidate: without the wait, two replacement nodes would win one after the other.
     """
     is_repeated = master.voted_for == candidate.node_id and not ctx.settings.fails_over_like_redis
-    return is_repeated or MessageFlags.FORCEACK in header.mflags
+    return is_repeated or (MessageFlags.FORCEACK in header.mflags and not master.has_lost_disk)
 
 
 def register(ctx: Context) -> None:

@@ -144,6 +144,18 @@ def test_vote_for_another_replica_of_the_same_master_is_denied_for_two_node_time
         assert denial(effects) == "can't vote about this master before 1 milliseconds"
 
 
+@pytest.mark.parametrize("has_lost_disk", [False, True])
+def test_a_forced_rival_gets_a_vote_at_once_unless_the_master_has_lost_its_disk(has_lost_disk: bool) -> None:
+    bench = Voter()
+    bench.failed.has_lost_disk = has_lost_disk
+    bench.request(mflags=MessageFlags.FORCEACK)
+    rival = bench.peer("s", of=bench.failed)
+
+    effects = bench.request(from_=rival, mflags=MessageFlags.FORCEACK)
+
+    assert receivers(effects, MessageType.FAILOVER_AUTH_ACK) == (set() if has_lost_disk else {rival})
+
+
 def test_vote_to_replace_a_master_is_granted_again_at_once_if_it_has_been_a_replica_since() -> None:
     """It was replaced, has returned, and is master again. Its next crash may come soon."""
     bench = Voter()

@@ -155,6 +155,36 @@ def test_a_master_without_replica_and_persistence_takes_its_slots_again_and_its_
     perform(world, "expect-whole 0")
 
 
+@pytest.mark.ci
+@pytest.mark.parametrize("is_master", [True, False])
+def test_a_cache_recovers_if_it_loses_all_disks_again_while_a_replacement_joins_and_is_forgotten(
+    is_master: bool,
+) -> None:
+    world = formed(6, 1, appendonly=False, save="")
+    shard = world.shard_of(world.nodes[0])
+    first, others = shard[not is_master], [node for node in world.nodes if node not in shard]
+    perform(world, "name shard0 =lost; kill lost; erase lost; start lost")
+    world.when(
+        lambda: any(first.node_id in node.state.nodes for node in others), 5000, lambda: perform(world, "kill lost")
+    )
+    world.run_until(lambda: not first.is_running)
+    for node in others:
+        node.try_command("CLUSTER", "FORGET", first.node_id)
+
+    perform(world, f"erase lost; start lost; {WHOLE}")
+
+
+@pytest.mark.ci
+def test_two_replacements_that_cannot_reach_each_other_get_the_slots_by_one_election() -> None:
+    world = formed(6, 1, appendonly=False, save="")
+    shard = world.shard_of(world.nodes[0])
+
+    perform(world, "name shard0 =lost; kill lost; erase lost; start lost; until lost ready; wait 130; cut lost")
+    perform(world, f"writes on; pace 50; wait 1500; expect-service slot0 3000; repair-network; {WHOLE}")
+
+    assert sum(node.has_logged("Failover election won") for node in shard) == 1
+
+
 @pytest.mark.parametrize("was_master", [True, False])
 @pytest.mark.ci
 @pytest.mark.release(except_for=["True"])

@@ -35,8 +35,6 @@ class Assignment(NamedTuple):
     gone: tuple[str, ...] = ()
     former_ids: tuple[str, ...] = ()
     """The nodes that it replaces."""
-    lost_master_id: str = ""
-    """The node whose slots it takes without their data."""
 
 
 # -- a new cluster --------------------------------------------------------------------------------
@@ -96,22 +94,28 @@ def find_assignment(view: DiscoveryView, me: NodeInfo, replicas: int) -> Assignm
         return Assignment(Stage.BOOTSTRAPPING, source.rows, source.epoch, source.mode, gone)
 
     replacements = view.replacements(source.rows)
-    formers = [row for row in source.rows if replacements.get(row.node_id) == me.node_id]
-    if formers:
+    former_ids = tuple(row.node_id for row in source.rows if replacements.get(row.node_id) == me.node_id)
+    # A node that was lost before it had announced a role leaves no place in any shard.
+    placed = [row for row in source.rows if row.node_id not in replacements or _is_in_a_shard(row)]
+    source = source._replace(rows=tuple(placed))
+    replacements = {row.node_id: replacements[row.node_id] for row in placed if row.node_id in replacements}
+    if formers := [row for row in placed if row.node_id in former_ids]:
         mine = row_of_replacement(view, source, me, formers[-1], replacements)
         if mine.is_master:
             _require_no_other_replacement(view, source, mine)
     else:
         mine = row_of_new_node(view, source, me, replicas, replacements)
 
-    former_ids = tuple(row.node_id for row in formers)
-    lost_master_id = next((row.node_id for row in source.rows if row.slots & mine.slots), "")
-    gone += former_ids
-    if lost_master_id and lost_master_id not in former_ids:
-        gone += (lost_master_id,)  # It leaves the table with its slots, although another node is its replacement node.
+    # The master that this node is to succeed is gone too, although another node may be its replacement node.
+    succeeded = [row.node_id for row in source.rows if row.slots & mine.slots or row.node_id == mine.master_id]
+    gone = tuple(dict.fromkeys((*gone, *former_ids, *filter(replacements.__contains__, succeeded))))
     mode = _mode_of_shard(view, source, mine, is_replacement=bool(formers))
     rows = _table_with(mine, source, gone)
-    return Assignment(Stage.JOINING, rows, max(source.epoch, mine.epoch), mode, gone, former_ids, lost_master_id)
+    return Assignment(Stage.JOINING, rows, max(source.epoch, mine.epoch), mode, gone, former_ids)
+
+
+def _is_in_a_shard(row: Row) -> bool:
+    return row.is_master or bool(row.master_id) or row.shard_id != row.node_id[::-1]  # As Node.shard_id derives it.
 
 
 def newest_table(view: DiscoveryView) -> NodeInfo:
@@ -144,11 +148,8 @@ def _own_rows(view: DiscoveryView) -> dict[str, Row]:
 def _require_no_other_replacement(view: DiscoveryView, source: NodeInfo, mine: Row) -> None:
     """Wait while another replacement node may have become this shard's master, since the shard would split in two."""
     own_rows, lost = _own_rows(view), {*view.gone, *view.replacements(source.rows)}
-    # The answer of an empty node is outdated if a member knows that node, or has heard that its predecessor is gone.
-    members = view.members()
-    replaced = {row.entry for row in source.rows if row.node_id in view.gone and row.shard_id == mine.shard_id}
     for entry, node_id in view.empty_nodes((mine,)).items():
-        if entry in replaced or any(member.knows(node_id) for member in members):
+        if any(member.knows(node_id) for member in view.members()):  # The answer of that node is outdated.
             raise MustWait(f"waiting for {entry} to report its shard, which may be this node's")
     for row in source.rows:
         # If the shard has had slots, their new master has a made-up id for it in this table.

@@ -96,8 +96,9 @@ class DiscoveryView:
     def replacements(self, rows: Sequence[Row]) -> dict[str, str]:
         """Return the id of the replacement node for the id of each node that has lost its disk."""
         empty, is_sure = self.empty_nodes(rows), not self.gaps(rows)
-        missing = [row for row in self.missing(rows) if row.node_id not in self.gone]
-        # The usual case: an empty node answers at the entry of a missing one.
+        # The usual case: an empty node answers at the entry of a missing one. A master that is gone awaits a
+        # replacement node for as long as it has its slots, because an earlier one may have been lost too.
+        missing = [row for row in self.missing(rows) if row.slots or row.node_id not in self.gone]
         replacements = {
             row.node_id: empty[row.entry]
             for row in missing
@@ -108,6 +109,6 @@ class DiscoveryView:
         # In a list of addresses, the entries change hands when the addresses do. A known node then answers at the entry
         # of a missing one. Each node sorts both sides, so all of them form the same pairs.
         taken = {entry for row in rows for entry in self.entries_of(row.node_id)}
-        displaced = sorted(row.node_id for row in missing if row.entry in taken)
+        displaced = sorted(row.node_id for row in missing if row.entry in taken and row.node_id not in self.gone)
         spare = [node_id for node_id in empty.values() if node_id not in replacements.values()]
         return replacements | dict(zip(displaced, spare, strict=False))

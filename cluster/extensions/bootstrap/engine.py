@@ -337,12 +337,6 @@ class BootstrapEngine:
         role = f"a replica of {myself.master.node_id}" if myself.master else f"a master with {myself.slot_count} slots"
         formers = "".join(f", in place of {node_id}" for node_id in assignment.former_ids)
         ctx.log(LogLevel.WARNING, f"Cluster members: {assignment.stage.value} as {self.entry}, {role}{formers}.")
-        if assignment.lost_master_id:
-            text = (
-                f"master {assignment.lost_master_id} has lost its disk, and no replica has its data. "
-                "All its keys are lost."
-            )
-            ctx.log(LogLevel.WARNING, f"Cluster members: {text}")
 
     def _rejoin(self, view: DiscoveryView, waited_ms: int) -> None:
         """Turn a node that has started as a removed one into an empty one, if a list has dropped it (rejoin.py)."""

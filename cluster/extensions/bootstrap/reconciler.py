@@ -1,8 +1,9 @@
 """Reconciles a member's cluster state with what discovery finds.
 
 The reconciler decides when a new node may serve, follows address changes, and retires replaced nodes. A replica whose
-master has lost its disk holds the usual election without waiting for the node timeout. The replaced node is forgotten
-only when it has no slots and its durable shard, if any, can do without it.
+master has lost its disk holds the usual election without waiting for the node timeout. If no replica has data,
+the replacement nodes stand in that election, and stay in the stage JOINING until one has won. The replaced node is
+forgotten only when it has no slots and its durable shard, if any, can do without it.
 """
 
 from __future__ import annotations
@@ -132,6 +133,7 @@ class Reconciler:
         if header.master_id == state.myself.node_id and node.master is None and not node.is_master:
             peer_roles.learn_role(ctx, node, header)
         record.gone += gone
+        self._note_lost_disks()  # Before the request for votes that may follow.
         # For an entry of this node's list, its own requests are the better evidence (_note_entries).
         if node_info.entry and (
             node_info.entry not in ctx.settings.cluster_members or node.node_id not in record.entries
@@ -240,6 +242,8 @@ class Reconciler:
         ctx, record, myself = self._ctx, self.record, self._ctx.state.myself
         if record.stage not in (Stage.BOOTSTRAPPING, Stage.JOINING):
             return ""
+        if self._succeeds_lost_master:
+            return "waiting for the masters to elect a successor of this shard's master, which has lost its disk"
         peers = [node for node in ctx.state.nodes.values() if not node.is_myself and not node.in_handshake]
         serves = any(
             node_info.stage is Stage.MEMBER and node_info.knows(myself.node_id)
@@ -288,15 +292,27 @@ class Reconciler:
 
     # -- lost disks ---------------------------------------------------------------------------------
 
+    def _note_lost_disks(self) -> None:
+        for node in filter(None, map(self._ctx.state.find, self.record.gone)):
+            node.has_lost_disk = True
+
+    @property
+    def _succeeds_lost_master(self) -> bool:
+        """True for a replacement node that has found no data in its shard, until the shard has a new master."""
+        master = self._ctx.state.myself.master
+        is_lost = master is not None and master.node_id in self.record.gone and master.slot_count > 0
+        return is_lost and self.record.stage is Stage.JOINING
+
     def _take_over(self, view: DiscoveryView) -> str:
         """Replace this replica's master, if that has lost its disk."""
         ctx, master = self._ctx, self._ctx.state.myself.master
         has_empty = any(node_info.stage is Stage.EMPTY for node_info in view.node_infos.values())
         rows = table.describe(ctx, self.record) if has_empty else ()
         self.has_vacancy = bool(view.missing(rows))
+        self._note_lost_disks()
         if master is None:
             return ""
-        master.has_lost_disk = master.node_id in view.replacements(rows)
+        master.has_lost_disk = master.node_id in self.record.gone or master.node_id in view.replacements(rows)
         if not master.has_lost_disk or not master.slot_count:  # Without slots, the replacement node becomes the master.
             self._orphaned_ms = 0
             return ""
@@ -306,7 +322,7 @@ class Reconciler:
             return ""
         if master.rules.is_durable:
             return ""  # This replica is no member yet, so it may lack acknowledged writes.
-        if not eligibility.has_data_of_shard(ctx):
+        if not eligibility.has_data_of_shard(ctx) and not self._succeeds_lost_master:
             return ""  # Another replica may have a complete copy.
         if not health.has_heard_majority(ctx):
             return LOST_MASTERS  # The votes could not arrive.
@@ -329,6 +345,10 @@ class Reconciler:
             self._forced_ms = ctx.now_ms - ctx.rng.randrange(TURN_MS)  # Elections of several shards spoil each other.
             ctx.log(LogLevel.WARNING, "Cluster members: my master has lost its disk. Replacing it.")
             election.force(ctx, Cause.EMPTY_MASTER)
+            if not eligibility.has_data_of_shard(ctx):
+                text = f"master {master.node_id} has lost its disk, and no replica has its data. All its keys are lost."
+                ctx.log(LogLevel.WARNING, f"Cluster members: {text}")
+                ctx.state.manual.accepts_loss = True
 
     def _forget_replaced(self) -> str:
         """Forget the replaced nodes that the cluster can do without. Return the objection of a durable shard."""

@@ -2,7 +2,11 @@
 
 The replacement joins its predecessor's shard, normally as a replica. If it took the slots of master A while replica B
 was merely down, B would return and replicate the empty data set. Nor can it tell a lost disk from an unmounted one. It
-therefore takes slots only if no file can have their keys: the shard had no persistence, or has never served.
+therefore succeeds A only if no file can have the keys: the shard had no persistence, or has never served.
+
+Even then it joins as a replica of the lost A, and needs the votes of the masters (reconciler.py). Two replacement nodes
+that cannot reach each other thus never both get the slots. It joins as a master only where the masters hold no
+election: in place of a master without slots, or in a durable shard that has never served.
 
 In doubt the node waits, because an operator can end a wait but cannot undo a full sync.
 """
@@ -61,7 +65,7 @@ def row_of_replacement(
     if not shard.has_lost_master:
         return _as_replica(me, master)
 
-    # The master has lost its disk. Each of the following cases keeps the replacement node from becoming master.
+    # The master has lost its disk. Each of the following cases keeps the replacement node from succeeding it.
     if master.slots and not shard.is_durable and not _hears_most_masters(source):
         # This side may be the minority of a partition, while the majority has given the slots to another node.
         raise MustWait(LOST_MASTERS)
@@ -72,6 +76,8 @@ def row_of_replacement(
             )
     if master.slots and not _has_never_served(shard) and (shard.is_durable or _had_files(shard, me)):
         raise MustWait(LOST_MEMBERS if shard.is_durable else LOST_FILES)  # Only an operator may give the keys up.
+    if master.slots and not shard.is_durable:
+        return Row(me.node_id, me.entry, master.shard_id, master_id=master.node_id)
     if _first_replacement(shard, replacements) != me.node_id:
         raise MustWait(f"waiting for the replacement of this shard's master, {master.entry}")
     return Row(me.node_id, me.entry, master.shard_id, is_master=True, epoch=source.epoch + 1, slots=master.slots)

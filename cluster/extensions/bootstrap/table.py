@@ -7,8 +7,7 @@ from cluster.extensions.bootstrap.assignments import Assignment
 from cluster.extensions.bootstrap.discovery_view import DiscoveryView
 from cluster.extensions.bootstrap.node_info import MemberState, Row
 from cluster.gossip.engine_context import SAVE_UPDATE_FSYNC, Context
-from cluster.gossip.extensions import key_reports, promotions
-from cluster.gossip.extensions.causes import Cause, Loss, Promotion, Trigger
+from cluster.gossip.extensions import key_reports
 from cluster.gossip.failure_detection.failure_detector import is_heard
 from cluster.gossip.nodes import Node, NodeFlags
 from cluster.gossip.ownership import my_role
@@ -59,7 +58,8 @@ def enter(ctx: Context, assignment: Assignment, view: DiscoveryView) -> None:
             node = Node(row.node_id, NodeFlags.MASTER, created_ms=ctx.now_ms)
             ip = row.ip if is_one_machine or not is_loopback(row.ip) else ""  # The row may be another machine's.
             address = addresses.get(row.node_id, (ip, row.port, row.plain_port, row.bus_port))
-            node.ip, node.port, node.second_port, node.bus_port = address
+            if row.node_id not in assignment.gone:  # Its address belongs to an empty node, perhaps to this one.
+                node.ip, node.port, node.second_port, node.bus_port = address
             node.set_flag(NodeFlags.NOADDR, not node.ip)
             state.add_node(node)
             if row.node_id in with_keys:
@@ -78,9 +78,4 @@ def enter(ctx: Context, assignment: Assignment, view: DiscoveryView) -> None:
         else:
             state.set_replica_of(node, master)
     state.current_epoch = max(state.max_epoch(), assignment.epoch)
-    if assignment.lost_master_id:
-        trigger = Trigger(Cause.EMPTY_MASTER)
-        promotions.keep(
-            ctx, Promotion(ctx.now_ms, trigger, assignment.lost_master_id, (), None, Loss.INCOMPLETE_COPY, 0)
-        )
     ctx.todo(SAVE_UPDATE_FSYNC)

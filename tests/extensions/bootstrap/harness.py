@@ -91,7 +91,8 @@ class FakeShard:
         self.wanted_mode = "no"
         self.shard_config = SimpleNamespace(mode="on-request")
         self.replication = SimpleNamespace(
-            state=SimpleNamespace(is_bootstrapping=False), feed=SimpleNamespace(replicas=[])
+            state=SimpleNamespace(is_bootstrapping=False),
+            feed=SimpleNamespace(replicas=(links := []), counted_replicas=lambda: links),
         )
 
     def want_mode(self, mode: str) -> None:

@@ -100,14 +100,13 @@ def test_an_empty_node_joins_neither_of_two_clusters() -> None:
         place_of(member("a", [master("a", 1)]), member("b", [master("b", 1)]))
 
 
-def test_the_replacement_of_a_master_replaces_it_in_the_table() -> None:
+def test_the_replacement_of_a_master_leaves_it_its_slots_until_the_election() -> None:
     rows = (silent(master("a", 1)), replica("b", "a"), *OTHER_SHARDS)
 
     place = place_of(member("x", rows, epoch=7), member("b", rows), at="a")
 
-    mine = master(ME, 1, entry="a:1", shard_id=node_id("a"), epoch=8, is_heard=False)
-    table = (replica("b", "a", master_id=node_id(ME)), *OTHER_SHARDS, mine)
-    assert place == Assignment(Stage.JOINING, table, 8, "no", ids("a"), ids("a"), node_id("a"))
+    mine = replica(ME, "a", entry="a:1", is_heard=False)
+    assert place == Assignment(Stage.JOINING, (*rows, mine), 7, "no", ids("a"), ids("a"))
 
 
 def test_the_replacement_of_a_replica_changes_no_other_row() -> None:
@@ -120,12 +119,27 @@ def test_the_replacement_of_a_replica_changes_no_other_row() -> None:
     assert place == Assignment(Stage.JOINING, (*rows[1:], mine), 7, "no", ids("a"), ids("a"))
 
 
-def test_a_replacement_that_takes_the_slots_of_another_node_replaces_that_too() -> None:
+def test_the_replacement_of_a_replica_reports_its_lost_master_as_gone_too() -> None:
     rows = (silent(replica("a", "b")), silent(master("b", 1)), *OTHER_SHARDS)
 
-    place = place_of(member("x", rows, gone=ids("b")), at="a")
+    place = place_of(member("x", rows), empty("n", at="b"), at="a")
 
-    assert (place.former_ids, place.lost_master_id, place.gone[-2:]) == (ids("a"), node_id("b"), ids("ab"))
+    assert (place.former_ids, place.gone) == (ids("a"), ids("ab"))
+
+
+def test_a_master_that_is_gone_gets_another_replacement_while_it_has_its_slots() -> None:
+    place = place_of(member("x", (silent(master("a", 1)), *OTHER_SHARDS), gone=ids("a")), at="a")
+
+    assert (place.former_ids, place.rows[-1].master_id) == (ids("a"), node_id("a"))
+
+
+def test_the_replacement_of_a_node_without_a_role_fills_a_vacancy() -> None:
+    rows = (silent(master("a", is_master=False)), master("x", 1), master("y", 2), replica("w", "y"))
+    me = empty(ME, at="a")
+
+    place = find_assignment(view_of(me, member("x", rows)), me, 1)
+
+    assert (place.gone, place.rows[-1].master_id) == (ids("a"), node_id("x"))
 
 
 def test_a_replaced_node_stays_in_the_table_while_it_has_slots() -> None:
@@ -192,7 +206,6 @@ def test_a_replacement_becomes_a_master_without_slots_only_if_no_master_can_be_o
     [
         pytest.param(0, [], id="no row"),
         pytest.param(0, [master("n", is_master=False, is_heard=False)], id="no role"),
-        pytest.param(1, [master("n")], id="no slots"),
     ],
 )
 def test_a_replacement_waits_until_the_table_shows_the_new_master_of_its_shard(slots: int, seen: list[Row]) -> None:
@@ -203,16 +216,9 @@ def test_a_replacement_waits_until_the_table_shows_the_new_master_of_its_shard(s
         place_of(source, first, at="a")
 
 
-@pytest.mark.parametrize(
-    ("lost", "known"),
-    [
-        pytest.param([], [master("n", is_master=False)], id="a member knows the node"),
-        pytest.param([silent(master("b", 1))], [], id="a member knows that its predecessor is gone"),
-    ],
-)
-def test_a_replacement_waits_while_the_answer_of_an_empty_node_is_outdated(lost: list[Row], known: list[Row]) -> None:
-    source = member("x", (LOST_REPLICA, *lost, *OTHER_SHARDS), epoch=2)
-    informed = member("y", (*known, *OTHER_SHARDS), epoch=1, gone=ids("b"))
+def test_a_replacement_waits_while_the_answer_of_an_empty_node_is_outdated() -> None:
+    source = member("x", (LOST_REPLICA, *OTHER_SHARDS), epoch=2)
+    informed = member("y", (master("n", is_master=False), *OTHER_SHARDS), epoch=1, gone=ids("b"))
 
     with pytest.raises(MustWait, match="b:1 to report its shard"):
         place_of(source, informed, empty("n", at="b"), at="a")

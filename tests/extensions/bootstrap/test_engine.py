@@ -295,11 +295,11 @@ def test_a_bootstrap_needs_two_rounds_of_requests_with_the_same_nodes() -> None:
 @pytest.mark.parametrize(
     ("former", "lines"),
     [
-        (master("a", 1), [f"a master with 1 slots, in place of {A}", "All its keys are lost"]),
+        (master("a", 1), [f"a replica of {A}, in place of {A}"]),
         (replica("a", "b"), [f"a replica of {'b' * 40}, in place of {A}"]),
     ],
 )
-def test_a_replacement_logs_its_assignment_and_a_loss(former: Any, lines: list[str]) -> None:
+def test_a_replacement_logs_its_assignment(former: Any, lines: list[str]) -> None:
     node = NodeHarness("ab")
     node.start()
     rows = (silent(former), master("b", 2), master("c", 4, entry=""))

@@ -433,6 +433,16 @@ def test_a_replica_replaces_a_master_that_has_lost_its_disk_and_tries_again_late
     assert node.master.has_lost_disk
 
 
+@pytest.mark.parametrize(("stage", "stands"), [(Stage.JOINING, True), (Stage.MEMBER, False)])
+def test_only_a_replacement_node_stands_for_election_without_data(stage: Stage, stands: bool) -> None:
+    node = Orphan(stage=stage)
+    node.data.is_complete = False
+    node.work.record.gone.append(node.master.node_id)
+
+    assert node.stands_at_all() == node.state.manual.accepts_loss == stands
+    assert node.work.record.stage is stage
+
+
 def test_a_master_that_is_only_unresponsive_leaves_no_vacancy() -> None:
     node = Orphan()
     node.view = view_of(MYSELF, away="a")

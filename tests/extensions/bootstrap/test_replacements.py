@@ -78,8 +78,8 @@ def test_after_a_failover_the_replacement_of_the_master_follows_the_successor(
 # -- the master has lost its disk -----------------------------------------------------------------
 
 
-def test_the_replacement_of_a_master_without_replicas_and_persistence_takes_its_slots() -> None:
-    assert decide([LOST_MASTER]) == as_master(1)
+def test_the_replacement_of_a_master_without_replicas_and_persistence_joins_as_its_replica_to_be_elected() -> None:
+    assert decide([LOST_MASTER]) == as_replica("a")
 
 
 @pytest.mark.parametrize("saves_nothing", [False, True])
@@ -93,7 +93,7 @@ def test_a_replacement_waits_for_an_operator_if_any_lost_node_of_its_shard_had_p
 def test_a_replacement_goes_by_its_own_persistence_if_that_of_the_lost_master_is_unknown() -> None:
     rows = [LOST_MASTER._replace(persistence_level=UNKNOWN)]
 
-    assert (decide(rows), decide(rows, saves_nothing=True)) == (LOST_FILES, as_master(1))
+    assert (decide(rows), decide(rows, saves_nothing=True)) == (LOST_FILES, as_replica("a"))
 
 
 @pytest.mark.parametrize(("row", "name"), [(replica("b", "a"), "b:1"), (replica("b", "a", entry=""), node_id("b"))])
@@ -108,7 +108,7 @@ def test_a_replacement_waits_for_a_replica_that_may_succeed(claim: dict[str, Any
 
 
 def test_a_replacement_does_not_wait_for_a_replica_that_has_nothing() -> None:
-    assert decide([LOST_MASTER, replica("b", "a")], member("b")) == as_master(1)
+    assert decide([LOST_MASTER, replica("b", "a")], member("b")) == as_replica("a")
 
 
 def test_in_a_shard_without_slots_a_replacement_waits_only_for_keys() -> None:
@@ -127,16 +127,20 @@ def test_a_replacement_takes_slots_only_beside_a_majority_of_masters() -> None:
     assert decide([silent(master("a"))], others=(silent(master("z", 8)),)) == as_master(0)
 
 
-def test_the_replacement_of_the_master_goes_before_that_of_a_replica() -> None:
-    rows = [silent(replica("a", "b")), silent(master("b", 1))]
+def test_the_replacement_of_a_replica_stands_for_election_too() -> None:
+    assert decide([silent(replica("a", "b")), silent(master("b", 1))], replacements="bn") == as_replica("b")
+
+
+def test_without_slots_the_replacement_of_the_master_goes_before_that_of_a_replica() -> None:
+    rows = [silent(replica("a", "b")), silent(master("b"))]
 
     assert decide(rows, replacements="bn") == "waiting for the replacement of this shard's master, b:1"
 
 
 def test_for_a_master_without_a_replacement_the_replacement_with_the_least_id_steps_in() -> None:
-    rows = [silent(replica("a", "b")), silent(master("b", 1)), silent(replica("c", "b"))]
+    rows = [silent(replica("a", "b")), silent(master("b")), silent(replica("c", "b"))]
 
-    assert decide(rows, replacements="cn", gone="b") == as_master(1, shard="b")
+    assert decide(rows, replacements="cn", gone="b") == as_master(0, shard="b")
     assert "waiting for the replacement" in decide(rows, replacements="cl", gone="b")
 
 

@@ -10,14 +10,13 @@ from cluster.extensions.bootstrap.node_info import MemberState, Row, Stage
 from cluster.gossip.failure_detection.failure_detector import is_heard
 from cluster.gossip.nodes import Condition, NodeFlags
 from tests.extensions.bootstrap.harness import ME, NodeHarness, answer, ids, master, member, replica, view_of
-from tests.support.engines import node_id
 
 A, B, M, S = ids("abms")
 
 
-def entered(*rows: Row, lost_master_id: str = "") -> NodeHarness:
+def entered(*rows: Row, gone: tuple[str, ...] = ()) -> NodeHarness:
     node = NodeHarness()
-    table.enter(node.ctx, Assignment(Stage.JOINING, rows, 9, "no", lost_master_id=lost_master_id), view_of())
+    table.enter(node.ctx, Assignment(Stage.JOINING, rows, 9, "no", gone), view_of())
     return node
 
 
@@ -72,10 +71,10 @@ def test_a_row_without_a_possible_master_stays_without_one() -> None:
     assert [(node.find(letter).is_replica, node.find(letter).master) for letter in "bc"] == [(True, None)] * 2
 
 
-def test_a_replacement_records_that_it_has_taken_slots_without_their_keys() -> None:
-    node = entered(master(ME, 1), lost_master_id=node_id("a"))
+def test_a_replacement_does_not_connect_to_the_address_of_its_lost_master() -> None:
+    node = entered(master("a", 1, ip="10.0.0.1"), replica(ME, "a"), gone=ids("a"))
 
-    assert len(node.state.promotions) == 1
+    assert (node.myself.master, node.find("a").ip) == (node.find("a"), "")
 
 
 @pytest.mark.parametrize(
