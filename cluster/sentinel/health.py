@@ -7,8 +7,7 @@ With ``crash-timeout``, a master whose port refuses connections is down after th
 connections, so more evidence is required. The master must first have closed the Pub/Sub connection cleanly, which its
 kernel does after a crash because that connection has no unread data. The replicas must have lost the master too, and
 one that can be promoted must have proof that it has every acknowledged write (store/replication/whole_stream.py),
-because the master may return with its files. If the master has no persistence, the replica need only have been in sync.
-The rule is off by default, because a restart looks like a crash.
+because the master may return with its files. The rule is off by default, because a restart looks like a crash.
 
 While this process is stopped, it cannot receive answers. So that time does not count as time without an answer. After a
 long stall, or a jump of the clock, the Sentinel does not act for a while (TILT).
@@ -35,8 +34,6 @@ LATE_TICK_MS: Final = 300
 """The time between two ticks at which the process counts as stalled."""
 LOST_SHARE: Final = 0.9
 """The part of ``down-after-milliseconds`` for which a connection must be lost before its instance is down."""
-SAME_LOSS_MS: Final = 200
-"""The time by which a replica may notice the crash of its master earlier than this Sentinel."""
 ANSWER_VALIDITY_PERIODS: Final = 5
 """The number of ask periods for which another Sentinel's report about the master counts."""
 
@@ -123,7 +120,7 @@ def _is_unresponsive(ctx: Context, instance: Instance) -> bool:
 
 
 def has_crashed(master: Master) -> bool:
-    """Return whether the process of a master is gone, and a replica that was in sync can replace it."""
+    """Return whether the process of a master is gone, and a replica with proof of all its writes can replace it."""
     link = master.link
     refused_since_ms = link.refused_since_ms
     if refused_since_ms is None or not link.has_hung_up or link.lost_ms is None:
@@ -156,23 +153,12 @@ def _may_succeed(replica: Replica) -> bool:
 
 
 def _may_replace_early(replica: Replica) -> bool:
-    has_writes = _has_whole_stream(replica) or (replica.master.saves_nothing and _was_in_sync(replica))
-    return has_writes and _may_succeed(replica)
+    return _has_whole_stream(replica) and _may_succeed(replica)
 
 
 def _has_whole_stream(replica: Replica) -> bool:
     """Return whether a replica has proof of every write of the master's latest process, and not of an earlier one."""
     return replica.has_whole_stream and replica.replid == replica.master.replid
-
-
-def _was_in_sync(replica: Replica) -> bool:
-    """Return whether a replica lost its master no earlier than this Sentinel, and has what the master last reported."""
-    master = replica.master
-    if replica.source_lost_ms is None or master.link.lost_ms is None:
-        return False
-    if replica.full_sync_ms is not None and replica.full_sync_ms >= master.link.lost_ms:
-        return False  # Its link came up and ended after the load, so it lacks the writes since the snapshot.
-    return replica.source_lost_ms >= master.link.lost_ms - SAME_LOSS_MS and replica.offset >= master.offset
 
 
 def may_replace_now(ctx: Context, replica: Replica) -> bool:

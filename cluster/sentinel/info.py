@@ -129,15 +129,6 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
         # A master that has run since an operator replaced it has lost nothing, even if its data set is empty.
         is_intact = fields.get("role") == "master" and fields.get("run_id", "") == instance.master.relieved_run_id
         instance.is_without_data = has_no_source and not (has_keys or is_intact)
-        if fields.get("master_sync_in_progress") == "1":
-            instance.full_sync_ms = ctx.now_ms
-        if down_s < 0 or fields.get("master_link_status") != "down":
-            instance.source_lost_ms = None
-        else:
-            # INFO has whole seconds, so keep the earliest time that the answers about one loss show.
-            lost_ms, known_ms = ctx.now_ms - instance.source_down_ms, instance.source_lost_ms
-            if known_ms is None or not known_ms <= lost_ms < known_ms + 1000:
-                instance.source_lost_ms = lost_ms
     elif isinstance(instance, Master):
         instance.offset = leading_integer(fields.get("master_repl_offset", "0"))
         instance.is_loading = fields.get("loading") == "1"

@@ -271,10 +271,6 @@ class Replica(DataInstance):
     """True if the replica has started with a declared restore, and waits for its promotion."""
     source_down_ms: int = 0
     """The time for which the replica has had no link to its master."""
-    source_lost_ms: int | None = None
-    """The latest time at which the replica can have lost its link. None: the link is up, or never was."""
-    full_sync_ms: int | None = None
-    """The last time at which the replica's INFO showed a full sync."""
     is_without_data: bool = False
     """True if the replica has no keys, and is still a master or has had no link since its start."""
     reconf_sent_ms: int = 0

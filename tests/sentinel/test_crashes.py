@@ -145,7 +145,7 @@ def test_a_replica_that_lacks_what_the_master_has_reported_was_not_in_sync() -> 
 
 
 @pytest.mark.parametrize("master_saves", [True, False])
-def test_crash_timeout_needs_the_whole_stream_unless_the_master_saves_nothing(master_saves: bool) -> None:
+def test_crash_timeout_needs_the_whole_stream_also_if_the_master_saves_nothing(master_saves: bool) -> None:
     """The link ends with a reset, just after a write that has not arrived."""
     world = given_sentinels(caches=[] if master_saves else [0])
     master, replica = world.nodes
@@ -157,7 +157,7 @@ def test_crash_timeout_needs_the_whole_stream_unless_the_master_saves_nothing(ma
 
     world.run(WAIT_MS)
 
-    assert has_new_master(world) is not master_saves
+    assert not has_new_master(world)
 
 
 def test_the_whole_stream_of_an_earlier_process_allows_no_early_failover() -> None:

@@ -117,7 +117,8 @@ class CrashDetection(Rule):
 
     def _network_imitates_crash(self, reporter: Node, suspect: Node) -> bool:
         is_rejected = (reporter.ip, suspect.ip) in self.world.network.rejected
-        if is_rejected and (suspect in self._gone_since_ms or self._has_closed_link_to_replica(suspect)):
+        has_closed_link = suspect.is_durable and self._has_closed_link_to_replica(suspect)  # It needs no proof.
+        if is_rejected and (suspect in self._gone_since_ms or has_closed_link):
             return True
         if self._has_lacked_proxy(suspect) or self._has_lacked_proxy(reporter):
             return True

@@ -1,9 +1,9 @@
 """Checks that a failover before the node timeout is no less safe than waiting, as Redis does.
 
 In Redis, a master that returns within the node timeout keeps its role and the data that it has persisted. A replica
-that replaces it earlier must therefore persist data at least as well, and must have been connected up to the crash. If
-the master has any persistence, the replica must have its whole stream, unless a silence timeout accepts the loss. A
-handover and an early failover need a request, and with ``failover-behavior redis`` so does a step-down.
+that replaces it earlier must therefore persist data at least as well, and must have been connected up to the crash. It
+must have the master's whole stream, unless a silence timeout accepts the loss. A handover and
+an early failover need a request, and with ``failover-behavior redis`` so does a step-down.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class FastFailovers(Rule):
             timeouts = node.settings.cluster_crash_timeout, node.settings.cluster_silence_timeout
             if max(timeouts) <= 0 and not _owns_roles(node):
                 self.world.fail(f"{node} replaces {node.master} before the node timeout, without a request")
-            needs_proof = master_rank and node.settings.cluster_silence_timeout <= 0
+            needs_proof = node.settings.cluster_silence_timeout <= 0
             if needs_proof and node.replication.state.master_repl_offset < self._offsets.get(node.master, 0):
                 self.world.fail(f"{node} replaces {node.master} before the node timeout, although it lacks writes")
             if self._unlinked.get(node, self.world.now_ms) < node.master.ended_ms - IN_SYNC_MS:

@@ -190,12 +190,12 @@ def test_fail_before_the_node_timeout_is_not_sent_to_redis_nodes() -> None:
 @pytest.mark.parametrize(
     ("is_cache", "flaw"),
     [(False, flaw) for flaw in ("", "no proof", "earlier process", "saves less", "stop", "keeps role")]
-    + [(True, flaw) for flaw in ("", "link was down", "link hangs", "loading", "behind", "reset")],
+    + [(True, flaw) for flaw in ("", "no proof")],
 )
 def test_replica_of_a_crashed_master_requests_votes_before_the_node_timeout_only_if_it_was_in_sync(
     is_cache: bool, flaw: str
 ) -> None:
-    """It needs the whole stream, unless the master has no persistence."""
+    """It needs the whole stream, also if the master has no persistence."""
     cluster = Cluster()
     bench, master = cluster.bench, cluster.a
     bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
@@ -207,20 +207,39 @@ def test_replica_of_a_crashed_master_requests_votes_before_the_node_timeout_only
     mflags = MessageFlags.STOPPING if flaw == "stop" else MessageFlags(0)
     # The stream can arrive after this message.
     bench.hear(master, MessageType.PING, repl_offset=200, mflags=mflags, persistence_level=level, condition=condition)
-    if not is_cache and flaw != "no proof":
+    if flaw != "no proof":
         bench.data.whole_stream_of = master.run_id + (flaw == "earlier process")
-    bench.data.offset = 99 if flaw == "behind" else 100
-    bench.data.link_lost_ms = {"link was down": bench.now_ms - 300, "link hangs": 0}.get(flaw, bench.now_ms)
-    bench.data.full_sync_ended_ms = bench.now_ms - (0 if flaw == "loading" else 300)
+    bench.data.offset, bench.data.link_lost_ms, bench.data.full_sync_ended_ms = 100, bench.now_ms, bench.now_ms - 300
     bench.data.is_link_up, bench.data.is_synchronised = False, True
 
-    effects = cluster.crash(master, is_in_sync=False, in_order=flaw != "reset") + cluster.run(500)
+    effects = cluster.crash(master, is_in_sync=False) + cluster.run(500)
     reports = [message for message in sent(effects, MessageType.PONG) if message.header.condition]
     bench.hear(cluster.b, MessageType.FAIL, Fail(master.node_id))
     waited_ms = cluster.until(lambda: bench.state.election.is_requested, 2 * NODE_TIMEOUT_MS)
 
     assert bool(reports) is not bool(flaw)
     assert waited_ms >= NODE_TIMEOUT_MS - CRASH_TIMEOUT_MS if flaw else waited_ms == 0
+
+
+@pytest.mark.ci
+@pytest.mark.parametrize("flaw", ["", "link was down", "link hangs", "loading", "behind", "reset"])
+def test_member_of_a_durable_shard_reports_a_crash_without_proof_if_it_has_followed_its_master(flaw: str) -> None:
+    cluster = Cluster()
+    bench, master = cluster.bench, cluster.a
+    bench.state.hand_over_slots(bench.myself, cluster.replicas[0])
+    bench.replicate(master)
+    bench.hear(master, MessageType.PING, repl_offset=100)
+    cluster.run(300)
+    bench.hear(master, MessageType.PING, repl_offset=200)  # The stream can arrive after this message.
+    master.condition |= Condition.IS_DURABLE
+    bench.data.offset = 99 if flaw == "behind" else 100
+    bench.data.link_lost_ms = {"link was down": bench.now_ms - 300, "link hangs": 0}.get(flaw, bench.now_ms)
+    bench.data.full_sync_ended_ms = bench.now_ms - (0 if flaw == "loading" else 300)
+    bench.data.is_link_up, bench.data.is_synchronised = False, True
+
+    effects = cluster.crash(master, is_in_sync=False, in_order=flaw != "reset") + cluster.run(500)
+
+    assert any(message.header.condition for message in sent(effects, MessageType.PONG)) is not bool(flaw)
 
 
 @pytest.mark.slow
