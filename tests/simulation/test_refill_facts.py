@@ -176,6 +176,17 @@ def test_replica_of_a_cluster_becomes_stale_although_its_user_may_not_run_replic
     assert restart_master(shard) == []
 
 
+def test_list_of_replicas_is_updated_on_a_full_disk() -> None:
+    shard = Shard("plain", "cache")
+    perform(shard.world, "fill-disk node0 30; new-history node0; wait 1500")
+    shard.write()
+    shard.master.kill()
+    shard.world.run(70_000)  # The replica no longer redials.
+    shard.start()
+
+    assert numbers_on(shard.master, SLOT) == [0]
+
+
 # Waits are bounded --------------------------------------------------------------------------------------------------
 
 

@@ -200,8 +200,10 @@ class KnownReplicas:
         content = self._base(), [int(self.was_monitored), *self.streams, *replicas, *[_UNFINISHED] * self.unfinished]
         is_needed = self.streams or self.unfinished or self._unfinished_at_start or self._written[0]
         if is_needed and content != self._written and self._is_used():
+            if not sidecars.REPLICAS.write(*content, fsync=True):
+                return  # The next tick tries again. Until then, a start relies on the replicas that call.
             is_new, self._written = content[0] != self._written[0], content
-            if sidecars.REPLICAS.write(*content, fsync=True) and is_new:  # Or the start relies on replicas that call.
+            if is_new:
                 with contextlib.suppress(OSError):
                     sync_directory(self._server.settings.dir)
 
