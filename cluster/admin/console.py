@@ -46,6 +46,7 @@ _MARKER = re.compile(r"^(?:\[(?:ERR|WARNING|OK)\]|\*\*\*(?: ERROR:| WARNING:)?|>
 _CLEAR_LINE = "\r\033[K"
 _REDRAW_EVERY_MS = 80
 _NARROW_BAR = 10
+_NARROWEST = 40
 
 T = TypeVar("T")
 Omitted = Literal["node", "database", "key", "user", "library", "index", "slot", "file", "setting"]
@@ -68,6 +69,7 @@ class Console:
     client_program: str = "redis-cli"  # The name of the other client in suggested commands.
     is_verbose: bool = False
     is_called_as_redis_cli: bool = False  # The user has typed --cluster before the command.
+    wraps_lines: bool = False  # The brief format breaks long lines on standard error between words.
     is_quiet: bool = False  # Only warnings, errors and the document of --json are printed.
     follows_redis_cli: bool = True  # redis-cli has the command too, so its lines stay on standard output.
     output_error: OSError | None = None  # Why standard output is discarded, once it cannot be written.
@@ -93,6 +95,7 @@ class Console:
             is_terminal=is_terminal,
             has_colours=is_terminal and not is_dumb and not environ.get("NO_COLOR"),
             progress_stream=None if is_dumb else progress_stream,
+            wraps_lines=_is_terminal(sys.stderr),
             program=_program_to_type() if is_terminal else PROGRAM,
         )
 
@@ -253,7 +256,13 @@ class Console:
     def _print_to_error(self, text: str, colour: str, *, is_problem: bool = False) -> None:
         self._hide_bar()
         self._write("", at_once=True)  # Both streams can be the same terminal, so keep the order.
-        text = self._formatted(self.suggestion(text), colour, self.has_colours and _is_terminal(self.err), is_problem)
+        text = self._formatted(
+            self.suggestion(text),
+            colour,
+            self.has_colours and _is_terminal(self.err),
+            is_problem=is_problem,
+            wraps=self.wraps_lines,
+        )
         try:
             self.err.write(text + "\n")
             self.err.flush()
@@ -328,16 +337,20 @@ class Console:
         self._hide_bar()
         self._write(self._formatted(text, colour, self.has_colours) + "\n", at_once=self.is_terminal)
 
-    def _formatted(self, text: str, colour: str, has_colours: bool, is_problem: bool = False) -> str:
+    def _formatted(
+        self, text: str, colour: str, has_colours: bool, *, is_problem: bool = False, wraps: bool = False
+    ) -> str:
         """Return a message as it is printed. The brief format labels a problem, also one that has only its marker."""
         text = printable(text)
         if not self.is_brief:
             return _painted(text, colour, has_colours)
         if text.startswith(("[ERR] ", "[WARNING] ", "Warning: ")):
             is_problem, colour = True, _RED if text.startswith("[ERR] ") else _YELLOW
-        if is_problem:
-            return _painted(_LABELS[colour], colour, has_colours) + _MARKER.sub("", text.strip("\n"))
-        return _painted(_MARKER.sub("", text), colour, has_colours)
+        label = _LABELS[colour] if is_problem else ""
+        text = _MARKER.sub("", text.strip("\n") if is_problem else text)
+        if wraps:
+            text = wrapped(label + text, self.width, self.program).removeprefix(label)
+        return _painted(label, colour, has_colours) + text if is_problem else _painted(text, colour, has_colours)
 
     def _write(self, text: str, at_once: bool) -> None:
         """Write to standard output. A closed pipe or a full disk must not stop a reshard in the middle."""
@@ -410,6 +423,23 @@ def bar_text(label: str, done: int, total: int, note: str, columns: int) -> str:
     if note and len(text) + 2 + len(note) <= columns:
         text += "  " + note
     return text[: max(columns, 0)]
+
+
+def wrapped(text: str, columns: int, program: str = PROGRAM) -> str:
+    """Break the lines of a message between words. A command that ends a long line gets its own, and is never broken."""
+    programs = rf"{re.escape(program)}|(?:\S*/)?(?:{PROGRAM}|redis-cli|valkey-cli|hashslot|python\S*|pip|make)"
+    lines = []
+    for line in text.split("\n"):
+        if len(line) <= columns:
+            lines.append(line)
+            continue
+        found = re.search(rf"(?:^ *|(?<=:) )((?:{programs}) .*)", line)
+        words = line[: found.start()] if found else line
+        lines += textwrap.wrap(
+            words, max(columns, _NARROWEST), subsequent_indent="  ", break_long_words=False, break_on_hyphens=False
+        )
+        lines += [f"    {found[1]}" if words else line] if found else []
+    return "\n".join(lines)
 
 
 def _painted(text: str, colour: str, has_colours: bool) -> str:

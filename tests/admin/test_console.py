@@ -16,7 +16,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.admin.console import Console, bar_text
+from cluster.admin.console import Console, bar_text, wrapped
 from cluster.admin.errors import Aborted
 from tests.support.servers import REPOSITORY
 
@@ -93,6 +93,19 @@ def test_brief_format_replaces_markers_by_labels_and_drops_steps() -> None:
 @pytest.mark.parametrize(("typed", "expected"), [("y\n", True), ("YES\n", True), ("\n", False), ("yesterday\n", False)])
 def test_brief_format_accepts_y_as_consent(typed: str, expected: bool) -> None:
     assert given_console(is_terminal=True, has_colours=False, answers=typed)[0].confirm("Go?") is expected
+
+
+def test_long_message_is_wrapped_between_words_but_never_within_a_command() -> None:
+    command = "redis-cluster-cli restore 10.0.0.1:7000 'my backups/of last monday' --missing"
+    text = f"error: The node with the address 10.0.0.1:7000 has lost some of its keys.\n  To get them back: {command}"
+
+    assert wrapped(text, 50).splitlines() == [
+        "error: The node with the address 10.0.0.1:7000 has",
+        "  lost some of its keys.",
+        "  To get them back:",
+        f"    {command}",
+    ]
+    assert wrapped(f"  {command}", 50) == f"  {command}"
 
 
 def test_the_bar_is_gone_before_anything_else_is_printed() -> None:

@@ -80,6 +80,7 @@ def transcript(line, *states):
     world = World(["yes"])
     world.apply([follows("E", "B"), follows("F", "C"), *states])
     world.user.context.console.err = StandardError(world.user.screen)
+    world.user.context.console.wraps_lines = True
     with patch.dict(os.environ, COLUMNS="80"):
         status = world.run(line)
     return f"$ redis-cluster-cli {spelled(line)}\n{world.user.seen}[exit status {status}]\n"

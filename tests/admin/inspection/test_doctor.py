@@ -305,11 +305,12 @@ def test_a_replica_that_waits_for_its_first_sync_is_no_error(
         f"master_sync_in_progress:{is_receiving}",
     )
 
+    is_down = severity is Severity.ERROR and not is_receiving
     (finding,) = (each for each in examine(list(facts.values())) if each.text.startswith("10.0.0.1:7001"))
-    assert (finding.severity, "masterauth" in finding.advice) == (severity, severity is Severity.ERROR)
+    assert (finding.severity, "masterauth" in finding.advice) == (severity, is_down)
     view = ClusterView([fact.node for fact in facts.values()])
     (row,) = (row for row in table_members(view, list(facts.values())) if row.address == "10.0.0.1:7001")
-    assert row.state.text == ("not in sync" if severity is Severity.ERROR else "syncing")
+    assert row.state.text == ("not in sync" if is_down else "syncing")
 
 
 def test_a_node_that_refuses_config_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
