@@ -283,8 +283,10 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
 
 @_runs("import")
 def run_import(context: Context, arguments: argparse.Namespace) -> bool:
+    from cluster.admin.contacts import first_running
     from cluster.admin.loading import importing
 
+    arguments.from_ = arguments.from_ and first_running(context, arguments.from_)
     contact, options = _contact(arguments), importing.parse_options(arguments, context.credentials)
     try:
         return importing.import_keys(context, contact, options)
@@ -296,7 +298,9 @@ def run_import(context: Context, arguments: argparse.Namespace) -> bool:
 
 def run_compare(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.comparing.command import compare
+    from cluster.admin.contacts import first_running
 
+    arguments.words[:] = [first_running(context, word) for word in arguments.words]
     return compare(context, arguments)
 
 

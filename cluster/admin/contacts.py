@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import re
+from collections.abc import Sequence
 
 from cluster.admin.address import is_url, parse_address
 from cluster.admin.causes import likely_cause
 from cluster.admin.cli_context import Context
-from cluster.admin.connection import CONNECT_TIMEOUT_S, call
+from cluster.admin.connection import CONNECT_TIMEOUT_S, Credentials, call
 from cluster.admin.errors import CannotConnect, ConnectionLost, Refused, ReplyError
 from cluster.admin.nodes.lookup import without_url
 
@@ -26,14 +27,23 @@ def first_answering(context: Context, word: str) -> str:
 
     If all that reply give an error, such as LOADING or NOAUTH, the command gets the first of them and deals with it.
     """
-    texts = [without_url(context, text) for text in addresses_in(word)]
+    return _choose(context, [without_url(context, text) for text in addresses_in(word)], context.credentials)
+
+
+def first_running(context: Context, word: str) -> str:
+    """Do the same for servers with a login of their own, which get no password here. A URL stays as it is."""
+    anonymous = context.credentials._replace(password=None, user=None)
+    return word if is_url(word) else _choose(context, addresses_in(word), anonymous)
+
+
+def _choose(context: Context, texts: Sequence[str], credentials: Credentials) -> str:
     if len(texts) == 1:
         return texts[0]
     refusing: list[str] = []
     failures: list[CannotConnect | ConnectionLost] = []
     for address in filter(None, map(parse_address, dict.fromkeys(texts))):
         try:
-            with contextlib.closing(context.open_link(address, context.credentials)) as link:
+            with contextlib.closing(context.open_link(address, credentials)) as link:
                 call(link, "PING", timeout_s=CONNECT_TIMEOUT_S)
             return str(address)
         except ReplyError as error:
@@ -46,5 +56,5 @@ def first_answering(context: Context, word: str) -> str:
     if refusing:
         return refusing[0]
     reasons = "; ".join(f"{error.address}: {error.reason}" for error in failures)
-    hint = failures[0].hint or likely_cause(failures[0], context.credentials)
+    hint = failures[0].hint or likely_cause(failures[0], credentials)
     raise Refused(f"[ERR] None of the addresses answers ({reasons}).", hint)

@@ -14,7 +14,7 @@ from cluster.admin.command_table import COMMANDS, TLS_VALUES
 
 _PREFIX = "HASHSLOT_CLI_"
 ADDRESS_VARIABLE = f"{_PREFIX}ADDRESS"
-_NAMING_THEIR_NODES = ("create", "replicate", "copy-config")
+_NAMING_THEIR_NODES = ("create", "replicate", "copy-config", "restore")
 _LIKE_AN_ADDRESS = re.compile(r"[^/]*:\d*(@\d+)?,?|\w+://.*|\d{1,3}(\.\d{1,3}){3}", re.DOTALL)
 
 
@@ -37,9 +37,7 @@ def lacks_address(name: str, arguments: argparse.Namespace) -> bool:
         return len(words) == 1
     if name == "switchover" and not words:
         return bool(arguments.spread)  # Otherwise the address chooses the node to promote.
-    if words and (command.takes_only_contact or _LIKE_AN_ADDRESS.fullmatch(words[0])):
-        return False
-    return not getattr(arguments, "offline", False) and not getattr(arguments, "check", False)
+    return not (words and (command.takes_only_contact or _LIKE_AN_ADDRESS.fullmatch(words[0])))
 
 
 def add_address(name: str, arguments: argparse.Namespace) -> None:

@@ -178,7 +178,7 @@ def printed_on_terminal(**environment: str) -> str:
     """Return the output of a process whose three standard streams are a terminal."""
     program = (
         "import os\nfrom cluster.admin.console import Console\n"
-        "c = Console.from_process(os.environ)\nc.info('info')\nc.hint('hint')\n"
+        "c = Console.from_process(os.environ)\nc.ok('ok')\nc.hint('hint')\n"
         "with c.progress('Bar', 2) as bar:\n    bar.show(2)\n"
     )
     with pseudo_terminal() as (ours, theirs):
@@ -209,7 +209,7 @@ def printed_on_terminal(**environment: str) -> str:
 def test_a_process_on_a_terminal() -> None:
     text = printed_on_terminal()
 
-    assert "\x1b[29;1minfo\x1b[0m" in text
+    assert "\x1b[32;1mok\x1b[0m" in text
     assert "hint" in text
     assert "Bar  [" in text
 
@@ -218,7 +218,7 @@ def test_a_process_on_a_terminal() -> None:
 def test_no_color_is_respected() -> None:
     text = printed_on_terminal(NO_COLOR="1")
 
-    assert "info" in text and "hint" in text
+    assert "ok" in text and "hint" in text
     assert re.findall(r"\x1b\[[0-9;]*m", text) == []
 
 

@@ -27,7 +27,7 @@ def address_variable(monkeypatch):
         ("meet c:3", [NODES, "c:3"]),
         ("set-timeout 5000", [NODES, "5000"]),
         ("switchover --spread", [NODES]),
-        ("restore --check dump.rdb", ["dump.rdb"]),
+        ("restore dump.rdb --replace", ["dump.rdb"]),
         ("status --port 7000", []),
     ],
 )
@@ -37,7 +37,7 @@ def test_address_variable_completes_a_command_without_an_address(line, words):
 
 @pytest.mark.parametrize(
     "line",
-    ["restore dump.rdb --replace", "fix", "call FLUSHALL", "del-node abcd", "shrink node-6", "shutdown",
+    ["fix", "call FLUSHALL", "del-node abcd", "shrink node-6", "shutdown",
      "reshard --replace", "import --from c:3 --replace", "config set maxmemory 1"],
 )  # fmt: skip
 def test_command_that_deletes_data_refuses_the_address_variable(line):

@@ -109,6 +109,7 @@ def test_help_and_version_need_no_library(argument: str) -> None:
     assert done.stdout.splitlines()[-1].split() == [
         "cluster.admin",
         *(f"cluster.admin.command_{part}" for part in ("line", "table", "words")),
+        "cluster.admin.environment",
         "cluster.admin.unused_options",
         "cluster.base",
         "cluster.base.shell_commands",

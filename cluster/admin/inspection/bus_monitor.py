@@ -15,6 +15,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from cluster.admin.address import Address
+from cluster.admin.amounts import counted
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Connection, call, connect
 from cluster.admin.errors import AdminError, Refused, ReplyError, UnexpectedReply
@@ -154,7 +155,9 @@ class Monitor:
                 f"[ERR] No node can be monitored: {printable_name(next(iter(listeners)).refusal)}",
                 hint="This needs Hashslot without strict-compatibility, and the permission for MONITOR.",
             )
-        self.context.console.complain(f"Monitoring the cluster bus of {len(listeners)} nodes. Press Ctrl-C to stop.")
+        self.context.console.complain(
+            f"Monitoring the cluster bus of {counted(len(listeners), 'node')}. Press Ctrl-C to stop."
+        )
 
     def _discover(self, link: Connection) -> None:
         """Start a listener for each new node in the table of ``link``'s node."""

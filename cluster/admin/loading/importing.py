@@ -62,7 +62,10 @@ class ImportOptions:
 def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportOptions:
     """Return the options. The source has its own login. A URL decides on TLS, or else --tls."""
     if arguments.from_ is None:
-        raise UsageError("[ERR] Option '--cluster-from' is required for subcommand 'import'.")
+        raise UsageError(
+            "[ERR] Option '--cluster-from' is required for subcommand 'import'.",
+            brief="import needs a source, as in --from 127.0.0.1:6379.",
+        )
     if arguments.timeout < 1:
         raise UsageError("[ERR] The timeout must be at least 1 millisecond.")
     if is_url(arguments.from_):
@@ -70,7 +73,10 @@ def parse_options(arguments: argparse.Namespace, target: Credentials) -> ImportO
     elif (address := parse_address(arguments.from_)) is not None:
         url = Url(address, None, None, 0, target.tls is not None)
     else:
-        raise UsageError("[ERR] Invalid --cluster-from host. You need to pass a valid address (ie. 120.0.0.1:7000).")
+        raise UsageError(
+            "[ERR] Invalid --cluster-from host. You need to pass a valid address (ie. 120.0.0.1:7000).",
+            brief="--from takes an address such as 127.0.0.1:6379, or a URL.",
+        )
     tls = TlsOptions.of(arguments) if url.is_tls else None
     login, names_database = source_login(arguments, Credentials(url.password, url.user, tls)), url.names_database
     if names_database and arguments.all_databases:

@@ -46,8 +46,11 @@ from cluster.base.shell_commands import cli_command
 
 _POLL_MS: Final = 250
 _STOPPED: Final = "No further node can restart"
-_OWN_DEFAULTS: Final = {("sanitize-dump-payload", "no", "clients")}
-"""The settings whose default in Hashslot is not that of Redis, each with Redis's value and Hashslot's."""
+_OWN_DEFAULTS: Final = {("sanitize-dump-payload", "no", "clients"), ("databases", "1", "16")}
+"""The settings whose default in Hashslot is not that of Redis, each with Redis's value and Hashslot's.
+
+In cluster mode, ``databases`` has no effect, and Redis 8 reports it as 1.
+"""
 
 
 @attrs.define

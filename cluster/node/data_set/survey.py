@@ -71,6 +71,7 @@ def _snapshot(server: Server, base: str, record: FileRecord) -> FoundSnapshot:
         history=position_of_snapshot(head.aux).history,
         is_rdb=head.is_snapshot,
         save=save_of(head),
+        made_unix_s=int(made) if (made := head.aux.get(b"ctime", b"")).isdigit() and len(made) < 20 else 0,
         stamp=Stamp(*stamp) if len(stamp) == len(Stamp._fields) else Stamp(),
     )
 
@@ -85,6 +86,7 @@ def _aof(server: Server, base: str, record: FileRecord) -> FoundAof:
         heads = [read_aof_head(path) for path in paths]
         end = manifest.base_number, manifest.incr_number, end_of_commands(paths[-1])
         last_bytes, is_torn = _tail(paths[-1]) if manifest.incrs else (0, False)
+        changed_unix_s = max(int(MACHINE.files.stat(path).st_mtime) for path in paths)
     except OSError:
         return attrs.evolve(found, is_readable=False)
     is_empty = all(head.is_empty for head in heads)
@@ -97,6 +99,7 @@ def _aof(server: Server, base: str, record: FileRecord) -> FoundAof:
         is_untouched=is_empty and not has_had_data,
         end=end,
         last_bytes=last_bytes,
+        changed_unix_s=changed_unix_s,
         is_torn=is_torn,
     )
 

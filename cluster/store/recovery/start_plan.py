@@ -43,6 +43,8 @@ class FoundSnapshot(Found):
     save: tuple[str, int] | None = None
     """The run id of the process that has saved it, and the number of that save."""
     stamp: Stamp = attrs.field(factory=Stamp)
+    made_unix_s: int = 0
+    """The time that it states."""
     is_shared: bool = False
     """True if another running node has the same file."""
 
@@ -59,6 +61,8 @@ class FoundAof(Found):
     """The numbers of its base and of its last incr file, and where the commands of its last file end."""
     last_bytes: int = 0
     """The size of its last incr file."""
+    changed_unix_s: int = 0
+    """The latest modification time of its files. A copy of them can only have a later one."""
     is_torn: bool = False
     """True if it ends inside a line."""
 
@@ -96,6 +100,7 @@ class Ignored(enum.Enum):
     """There is none, or the loaded data has its keys or newer versions."""
     KEPT_UNLESS_SAMPLE_MATCHES = enum.auto()
     KEPT_UNLESS_ALL_MATCH = enum.auto()
+    KEPT_AS_PRECAUTION = enum.auto()
     KEPT = enum.auto()
     KEPT_WITH_ALARM = enum.auto()
 
@@ -268,6 +273,8 @@ def ignored_file(survey: Survey, source: Source) -> Ignored:
     if source is Source.SNAPSHOT:
         if aof.is_empty or is_saved_at_end_of_aof(survey) or (note is not None and note.aof_digest == aof.digest):
             return Ignored.SUPERSEDED
+        if _is_left_by_replica_of_redis(survey):
+            return Ignored.KEPT_AS_PRECAUTION
         # An AOF that has grown since the save has writes which the snapshot lacks. Any other may be the older file.
         return Ignored.KEPT_WITH_ALARM if _is_saved_beside_aof(survey) else Ignored.KEPT
     if _is_snapshot_noted(survey):
@@ -276,6 +283,16 @@ def ignored_file(survey: Survey, source: Source) -> Ignored:
         return Ignored.SUPERSEDED
     # A note knows every snapshot of its AOF, so this one is from elsewhere. The directories of Redis have no note.
     return Ignored.KEPT_UNLESS_SAMPLE_MATCHES if note is None else Ignored.KEPT_UNLESS_ALL_MATCH
+
+
+def _is_left_by_replica_of_redis(survey: Survey) -> bool:
+    """Return whether a replica of Redis has saved its snapshot after its last write to the AOF.
+
+    For example, ``rolling-restart`` turns the AOF of the master A on and off again. A steps down, saves and stops, and
+    Hashslot starts in its place. Redis keeps no record of that, but A's master has all its data.
+    """
+    is_of_redis = survey.record is None and survey.note is None and not survey.is_declared
+    return is_of_redis and survey.is_replica and 0 < survey.aof.changed_unix_s <= survey.snapshot.made_unix_s
 
 
 def _is_snapshot_noted(survey: Survey) -> bool:

@@ -221,9 +221,9 @@ def test_what_is_wrong_is_found(damage: Callable[[ModelCluster], None], expected
 @pytest.mark.parametrize(
     ("flags", "is_connected", "expected"),
     [
-        (("master", "fail"), False, "ERR: 10.0.0.2:7000 is marked as failed by 1 nodes"),
-        (("master", "fail?"), True, "WARNING: 10.0.0.2:7000 is suspected by 1 nodes"),
-        (("master",), False, "WARNING: 1 nodes have no bus link to 10.0.0.2:7000"),
+        (("master", "fail"), False, "ERR: 10.0.0.2:7000 is marked as failed by 1 node, although it runs"),
+        (("master", "fail?"), True, "WARNING: 10.0.0.2:7000 is suspected by 1 node"),
+        (("master",), False, "WARNING: 1 node has no bus link to 10.0.0.2:7000"),
     ],
 )
 def test_what_nodes_hold_against_each_other(flags: tuple[str, ...], is_connected: bool, expected: str) -> None:

@@ -73,7 +73,7 @@ class Stoppable:
                     []
                 )
             case ["CONFIG", "GET", name]:
-                return [name.encode(), process.settings[name].encode()]
+                return [name.encode(), process.settings[name].encode()] if name in process.settings else []
             case ["CONFIG", "SET", name, value]:
                 process.settings[name] = value
             case ["BGSAVE"]:

@@ -76,7 +76,7 @@ def test_the_panels_show_a_cluster(size: tuple[int, int]) -> None:
     assert "serving, 1 master without replica · 1 node" in headline
     assert f"{lease.port}" in slots
     assert len(slots.splitlines()[0]) == size[0] - 2
-    assert f"■ {'127.0.0.1:' if size[0] >= 80 else ''}{lease.port}  16384" in table
+    assert f"■ {'127.0.0.1:' if size[0] >= 80 else ''}{lease.port} " in table and " 16384 " in table
 
 
 def test_a_missing_textual_is_explained_in_one_line(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -179,6 +179,12 @@ def test_refill_is_only_for_a_master_with_its_own_files(
     assert may_refill(found, DataFiles(provenance=provenance), Settings(failover_behavior=behavior)) is refills
 
 
+def of_redis(aof_changed_unix_s: int, *, is_replica: bool) -> Survey:
+    """Return a directory without records, whose snapshot was made at the time 10."""
+    files = {"aof": aof(changed_unix_s=aof_changed_unix_s), "snapshot": snapshot(made_unix_s=10)}
+    return survey(record=None, note=None, is_replica=is_replica, **files)
+
+
 @table(
     "found, source, outcome",
     {
@@ -187,6 +193,9 @@ def test_refill_is_only_for_a_master_with_its_own_files(
         "noted AOF": (survey(note=Note("name", aof_digest="aof")), Source.SNAPSHOT, Ignored.SUPERSEDED),
         "AOF that has grown": (survey(snapshot=saved("on", "1.1.90")), Source.SNAPSHOT, Ignored.KEPT_WITH_ALARM),
         "AOF of Redis": (survey(note=None), Source.SNAPSHOT, Ignored.KEPT),
+        "older AOF of a replica of Redis": (of_redis(9, is_replica=True), Source.SNAPSHOT, Ignored.KEPT_AS_PRECAUTION),
+        "newer AOF of a replica of Redis": (of_redis(11, is_replica=True), Source.SNAPSHOT, Ignored.KEPT),
+        "older AOF of a master of Redis": (of_redis(9, is_replica=False), Source.SNAPSHOT, Ignored.KEPT),
         "no snapshot": (survey(snapshot=NO_SNAPSHOT), Source.AOF, Ignored.SUPERSEDED),
         "snapshot that begins the AOF": (survey(), INTO_AOF, Ignored.SUPERSEDED),
         "noted snapshot": (survey(note=Note("name", "rdb")), Source.AOF, Ignored.NOTED),

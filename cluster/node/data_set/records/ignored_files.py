@@ -16,7 +16,7 @@ from cluster.store.persistence.aof_manifest import manifest_name
 from cluster.store.persistence.aof_position import end_of_commands
 from cluster.store.recovery import sidecars
 from cluster.store.recovery.file_records import AFTER, NONE, UNCONFIGURED, Note, Stamp, parse_note
-from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot
+from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from cluster.store.recovery.start_plan import Ignored, Plan, Source, Survey, is_saved_at_end_of_aof
 
 if TYPE_CHECKING:
@@ -67,12 +67,16 @@ class IgnoredFiles:
     def _keep_aof(self, ignored: Ignored) -> bool:
         """Return whether the AOF is safe to discard now."""
         server = self._server
-        server.log.warning(
-            "Not loading the append-only file, because appendonly is no. "
-            "That file may have writes which the loaded data lacks."
-        )
+        file = SafetySnapshot("", Reason.IGNORED_FILE, is_proven=ignored is Ignored.KEPT_WITH_ALARM)
+        if ignored is Ignored.KEPT_AS_PRECAUTION:
+            file = SafetySnapshot("", Reason.IGNORED_FILE, State.QUIET)
+        else:
+            server.log.warning(
+                "Not loading the append-only file, because appendonly is no. "
+                "That file may have writes which the loaded data lacks."
+            )
         paths = [server.aof.directory.path(manifest_name(server.settings.appendfilename)), *aof_paths(server)]
-        return server.data.erase_guard.keep_aof_directory(paths, is_proven=ignored is Ignored.KEPT_WITH_ALARM)
+        return server.data.erase_guard.keep_aof_directory(paths, file)
 
     def aof_superseded(self, digest: str) -> None:
         """Note that a start need neither load nor keep the AOF with this digest."""

@@ -210,12 +210,8 @@ class EraseGuard:
         file = SafetySnapshot("", Reason.IGNORED_FILE)
         return self._server.settings.save_lost_writes and bool(self._link_snapshot(path, file))
 
-    def keep_aof_directory(self, paths: Sequence[str], *, is_proven: bool = False) -> bool:
-        """Hard-link the files of an AOF into a new directory. Return True on success.
-
-        ``is_proven``: the AOF has writes that the loaded data lacks, which raises an alarm instead of a warning.
-        """
-        file = SafetySnapshot("", Reason.IGNORED_FILE, is_proven=is_proven)
+    def keep_aof_directory(self, paths: Sequence[str], file: SafetySnapshot) -> bool:
+        """Hard-link the files of an AOF into a new directory. Return True on success."""
         return self._server.settings.save_lost_writes and bool(self._link_aof(paths, file))
 
     def _link_aof(self, paths: Sequence[str], file: SafetySnapshot) -> str:
