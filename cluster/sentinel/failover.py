@@ -164,11 +164,11 @@ def select_replica(ctx: Context, master: Master, *, is_manual: bool, needs_link:
 
     Replicas without data are left out as long as data may come back. ``is_manual``: an operator requests the failover.
     A replica that missed a command comes last, and replaces only a master that is down. ``needs_link``: the master
-    serves, so a replica without a link to it would lack acknowledged writes. Only a declared restore may undo those.
+    serves, so a replica without a link to it would lack acknowledged writes.
     """
     good = [replica for replica in master.replicas.values() if _is_good(ctx, master, replica)]
     if needs_link:
-        good = [replica for replica in good if _has_link(replica) or replica.holds_backup]
+        good = [replica for replica in good if _has_link(replica)]
     if not master.flags & Flag.S_DOWN:
         good = [replica for replica in good if not replica.has_missed_command]
     if not is_manual:

@@ -149,7 +149,6 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
         instance.priority = leading_integer(fields.get("slave_priority", str(instance.priority)))
         instance.offset = leading_integer(fields.get("slave_repl_offset", str(instance.offset)))
         instance.has_missed_command = "replica_failed_command" in fields
-        instance.holds_backup = "replica_holds_backup" in fields
         instance.exceeds_maxmemory = 0 < instance.maxmemory < leading_integer(fields.get("used_memory", "0"))
         instance.is_announced = leading_integer(fields.get("replica_announced", "1")) != 0
 

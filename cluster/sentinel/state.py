@@ -267,8 +267,6 @@ class Replica(DataInstance):
     """True if the master's last INFO names this address."""
     online_host: str = ""
     """The host by which it does so, if the replica is online. FAILOVER needs the same spelling."""
-    holds_backup: bool = False
-    """True if the replica has started with a declared restore, and waits for its promotion."""
     source_down_ms: int = 0
     """The time for which the replica has had no link to its master."""
     is_without_data: bool = False

@@ -85,12 +85,10 @@ def _as_replica(state: ReplicationState, settings: Settings, now_ms: int) -> lis
         down_s = (now_ms - state.down_since_ms) // 1000 if state.down_since_ms is not None else -1
         fields.append(("master_link_down_since_seconds", down_s))
     fields += [
-        ("slave_priority", 1 if state.holds_backup else settings.replica_priority),
+        ("slave_priority", settings.replica_priority),
         ("slave_read_only", int(settings.replica_read_only)),
         ("replica_announced", int(settings.replica_announced)),
     ]
-    if state.holds_backup:
-        fields.append(("replica_holds_backup", 1))
     if state.failed_command:
         fields.append(("replica_failed_command", _in_one_line(state.failed_command.decode("latin-1").lower())))
     if state.failed_snapshot and not state.link_up:
