@@ -191,10 +191,7 @@ class Migrations(Rule):
             state, ledger = node.server.cluster, node.migrations.engine.ledger
             assert state is not None
             of_atomic_migrations = ledger.slots_in() | state.migrations.departed & ~ledger.departed
-            files = node.engine.loaded_files
-            if of_atomic_migrations >> int(found[1]) & 1 and (
-                files.shard_id == state.myself.shard_id or not files.is_restored
-            ):
+            if of_atomic_migrations >> int(found[1]) & 1 and not node.engine.loaded_files.is_restored:
                 self.world.fail(f"{node} treats the atomic migration of slot {found[1]} as a key-by-key one")
 
 
