@@ -9,3 +9,4 @@ from typing import Final
 INDEXES_NUMBER: Final = 2
 INDEXES_NAME: Final = "indexes"
 """The number and the name of the kind for indexes, which a node needs before it imports that kind."""
+FUNCTIONS_NAME: Final = "functions"

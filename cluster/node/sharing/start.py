@@ -9,10 +9,11 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from cluster.base.files.atomic_files import remove_quietly
 from cluster.base.late_imports import LATE_IMPORTS, features_of_indexes
 from cluster.base.machine import MACHINE
 from cluster.gossip.wire.messages import SHARING_MODULE_ID, Message, MessageType, Module
-from cluster.node.sharing import INDEXES_NAME, INDEXES_NUMBER
+from cluster.node.sharing import FUNCTIONS_NAME, INDEXES_NAME, INDEXES_NUMBER
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Link, Node
@@ -28,6 +29,12 @@ def prepare_sharing(server: Server) -> None:
         _sharing_of(server)
     if MACHINE.files.exists(os.path.join(settings.dir, f"{settings.cluster_config_file}.{INDEXES_NAME}")):
         share_indexes(server)
+
+
+def forget_former_cluster(nodes_conf_path: str) -> None:
+    """Remove the indexes and functions that a new node would pass on to its cluster. Its users stay."""
+    for name in (INDEXES_NAME, FUNCTIONS_NAME):
+        remove_quietly(f"{nodes_conf_path}.{name}")
 
 
 def _install_message_handler(server: Server) -> None:
