@@ -3,8 +3,9 @@
 This is the state machine of the command: pause writes, wait until a replica has all data, become its replica, and tell
 it (PSYNC … FAILOVER) to become master.
 
-During a failover (``state.failover`` is not NONE) writes are paused, REPLICAOF is refused and no replica may
-synchronise. Writes resume at its end, whatever the result.
+During a failover (``state.failover`` is not NONE) writes are paused and REPLICAOF is refused. Writes resume at its
+end, whatever the result. Unlike Redis, the master admits replicas while it waits for one, because it would wait
+for ever for a target whose link has dropped.
 
 See Redis 7.0 replication.c (failoverCommand, updateFailoverStatus, abortFailover).
 """
@@ -92,7 +93,8 @@ class CoordinatedFailover:
             self.abort("A command of this master has failed on the replica", now_ms)  # It would never catch up.
             return
         offset = self._state.master_repl_offset
-        replica = next((each for each in candidates if each.acknowledged_offset == offset), None)
+        online = (each for each in candidates if each.state is ReplicaState.ONLINE)
+        replica = next((each for each in online if each.acknowledged_offset == offset), None)
         if replica is None or is_moving_keys:  # The replica would keep a key that MIGRATE has moved.
             return
         if self._target is None:

@@ -59,7 +59,7 @@ def admit(replication: Replication, session: ReplicaSession) -> str:
     """Return the name of the replica for log lines. Raises CommandError if this server cannot serve it now."""
     state = replication.state
     announced = replication.feed.announcement(session.id)
-    if state.failover is not FailoverState.NONE:
+    if state.failover is FailoverState.IN_PROGRESS:
         raise CommandError(b"NOMASTERLINK Can't SYNC while failing over")
     if state.is_replica and not state.link_up:
         raise CommandError(b"NOMASTERLINK Can't SYNC while not connected with my master")
