@@ -11,16 +11,19 @@ See aofLoadManifestFromDisk, persistAofManifest, aofUpgradePrepare in aof.c. Log
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
+import re
 from collections.abc import Callable, Iterator
 
 from cluster.base.errors import ConfigError
-from cluster.base.files.atomic_files import DATA_DIRECTORY_MODE, Replacement, sync_directory
+from cluster.base.files.atomic_files import DATA_DIRECTORY_MODE, DATA_FILE_MODE, Replacement, sync_directory
 from cluster.base.files.text_files import normalized_text
 from cluster.base.machine import MACHINE
 from cluster.base.settings import Settings
 from cluster.store.persistence.aof_manifest import Manifest, ManifestError, manifest_name, parse_manifest
+from cluster.store.persistence.snapshot_head import read_head
 
 Log = Callable[[str, str], None]
 _BLOCK_BYTES = 4 << 20
@@ -59,6 +62,7 @@ class AofDirectory:
             except OSError:
                 MACHINE.files.rmdir(path)  # Otherwise the next attempt would take its name for synced.
                 raise
+        self._note_unfinished()
 
     def sync(self) -> None:
         """Make the names in the directory durable, or report the failure."""
@@ -113,6 +117,7 @@ class AofDirectory:
             # The directory of another user hides its files, and an AOF that counts as missing begins with older data.
             if not (isinstance(failure, PermissionError) and self._settings.appendonly):
                 self._log("debug", f"The AOF manifest file {name} doesn't exist")
+                self._protect_unlisted_files()
                 return
         try:
             with MACHINE.files.open_file(path, "rb") as file:
@@ -129,6 +134,45 @@ class AofDirectory:
                 self._log("warning", line)
             raise ConfigError(last) from None
 
+    def _protect_unlisted_files(self) -> None:
+        """Keep a new AOF from overwriting the files of one that has lost its manifest. Raises ConfigError."""
+        filename, names = self._settings.appendfilename, []
+        with contextlib.suppress(OSError):
+            names = sorted(MACHINE.files.listdir(self.path("")))
+        pattern = re.compile(re.escape(filename) + r"\.(\d{1,18})\.(?:base\.rdb|base\.aof|incr\.aof)")
+        found = [match for name in names if (match := pattern.fullmatch(name)) and not self._is_empty(name)]
+        if not found or self._temporary_manifest in names:
+            return
+        if self._settings.appendonly:
+            raise ConfigError(
+                f"{self.path(manifest_name(filename))} is missing, but the directory has data in "
+                f"{', '.join(match[0] for match in found)}. Put the manifest back, or write it with the line "
+                "'file <name> seq <number> type b' for the latest base, and the same with 'type i' for each incr file. "
+                f"To start without that data, move {self.path('')} away."
+            )
+        number = max(int(match[1]) for match in found)
+        self.manifest = Manifest(base_number=number, incr_number=number)
+
+    def _is_empty(self, name: str) -> bool:
+        try:
+            return read_head(self.path(name)).is_empty
+        except OSError:
+            return False
+
+    @property
+    def _temporary_manifest(self) -> str:
+        return f"temp-{manifest_name(self._settings.appendfilename)}"
+
+    def _note_unfinished(self) -> None:
+        """Create the temporary file of the first manifest before its base, so that a crash in between is no loss.
+
+        The next start can then tell these files from those of an AOF whose manifest is lost. Raises OSError.
+        """
+        path = self.path(self._temporary_manifest)
+        if self.manifest == Manifest() and not MACHINE.files.exists(path):
+            MACHINE.files.close(MACHINE.files.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, DATA_FILE_MODE))
+            sync_directory(self.path(""))
+
     def save(self, manifest: Manifest) -> bool:
         """Replace the current manifest by ``manifest``; on an error, log it and return False."""
         text = manifest.format()
@@ -136,7 +180,7 @@ class AofDirectory:
             self.manifest = manifest
             return True
         final = manifest_name(self._settings.appendfilename)
-        temporary = f"temp-{final}"
+        temporary = self._temporary_manifest
         replacement = Replacement(self.path(final), self.path(temporary))
         try:
             with replacement as file:
@@ -155,6 +199,8 @@ class AofDirectory:
                     failed = f"Error trying to write the temporary AOF manifest file {temporary}"
             self._log("warning", f"{failed}: {failure.strerror}")
             if replacement.step != "fsync directory":
+                with contextlib.suppress(OSError):
+                    self._note_unfinished()
                 return False
             # The new manifest is in use nevertheless. Returning False would make the caller remove files that it lists.
             self._on_failed_sync(failure.errno or errno.EIO)
