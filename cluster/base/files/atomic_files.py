@@ -19,10 +19,12 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import shlex
 import stat
 from types import TracebackType
 from typing import BinaryIO, Final, Literal
 
+from cluster.base.errors import reason_of
 from cluster.base.machine import MACHINE
 
 _DIRECTORY_NOT_OPENED: Final = frozenset({errno.EISDIR, errno.EACCES, errno.EPERM})
@@ -100,6 +102,17 @@ def may_write_in_place(failure: OSError) -> bool:
     Not after EIO: the disk may have lost data that it reported as written.
     """
     return failure.errno != errno.EIO
+
+
+def reason_with_owner(failure: BaseException, path: str) -> str:
+    """Return why a file cannot be opened, and the remedy if another user owns it, as after a trial as root."""
+    if isinstance(failure, PermissionError):
+        for each in (path, os.path.dirname(path)):  # A directory of another user hides its files.
+            with contextlib.suppress(OSError):
+                if (owner := MACHINE.files.stat(each).st_uid) != os.geteuid():
+                    command = f"chown -R {os.geteuid()} {shlex.quote(os.path.dirname(path))}"
+                    return f"{reason_of(failure)}. The owner of {each} is the user with id {owner}. Run: {command}"
+    return reason_of(failure)
 
 
 def make_private(descriptor: int) -> None:

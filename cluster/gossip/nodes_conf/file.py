@@ -21,6 +21,7 @@ from typing import Final
 from cluster.base.errors import ConfigError, reason_of
 from cluster.base.files.atomic_files import (
     may_write_in_place,
+    reason_with_owner,
     remove_quietly,
     sync_directory,
     write_all,
@@ -58,7 +59,7 @@ class NodesConfFile:
             try:
                 fd = MACHINE.files.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o644)
             except OSError as error:
-                reason = os.strerror(error.errno or 0)
+                reason = reason_with_owner(error, self.path)
                 raise ConfigError(f"Can't open {self.name} in order to acquire a lock: {reason}") from error
             try:
                 MACHINE.files.lock(fd)

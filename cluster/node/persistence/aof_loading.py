@@ -21,6 +21,7 @@ import attrs
 
 from cluster.base import clock
 from cluster.base.errors import RdbError
+from cluster.base.files.atomic_files import reason_with_owner
 from cluster.base.machine import MACHINE
 from cluster.node.persistence.aof_commands import LoggedCommands, Refused
 from cluster.store.persistence import rdb_reader
@@ -147,7 +148,7 @@ class AofLoader:
             log.warning(self._logged.describe_position())
             log.warning(str(problem))
         except OSError as failure:
-            log.warning(f"Unrecoverable error reading the append only file {name}: {failure.strerror}")
+            log.warning(f"Unrecoverable error reading the append only file {name}: {reason_with_owner(failure, path)}")
         return LoadResult.FAILED
 
     def _content(self, file: BinaryIO, size: int, end: int, name: str) -> Iterator[int]:

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, ClassVar
 
 from cluster.base.errors import CommandError, ConfigError, reason_of
-from cluster.base.files.atomic_files import Replacement
+from cluster.base.files.atomic_files import Replacement, reason_with_owner
 from cluster.base.machine import MACHINE
 from cluster.extensions.sharing.engine import SharingEngine
 from cluster.extensions.sharing.messages import SharingMessage, decode_file, encode_file
@@ -43,8 +43,8 @@ class SharedKind(ABC):
             pass
         except (OSError, ValueError) as failure:
             raise ConfigError(
-                f"Can't read the shared {self.name} in {self.path}: {reason_of(failure)}. Without this file, the node "
-                "gets them from the other nodes."
+                f"Can't read the shared {self.name} in {self.path}: {reason_with_owner(failure, self.path)}. "
+                "Without this file, the node gets them from the other nodes."
             ) from None
         self.engine.leave_cluster()
 

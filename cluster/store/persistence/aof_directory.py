@@ -18,7 +18,13 @@ import re
 from collections.abc import Callable, Iterator
 
 from cluster.base.errors import ConfigError
-from cluster.base.files.atomic_files import DATA_DIRECTORY_MODE, DATA_FILE_MODE, Replacement, sync_directory
+from cluster.base.files.atomic_files import (
+    DATA_DIRECTORY_MODE,
+    DATA_FILE_MODE,
+    Replacement,
+    reason_with_owner,
+    sync_directory,
+)
 from cluster.base.files.text_files import normalized_text
 from cluster.base.machine import MACHINE
 from cluster.base.settings import Settings
@@ -124,7 +130,7 @@ class AofDirectory:
                 text = normalized_text(file.read())
         except OSError as failure:
             raise ConfigError(
-                f"Fatal error: can't open the AOF manifest file {path} for reading: {failure.strerror}"
+                f"Fatal error: can't open the AOF manifest file {path} for reading: {reason_with_owner(failure, path)}"
             ) from None
         try:
             self.manifest = parse_manifest(text)

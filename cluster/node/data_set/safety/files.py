@@ -252,8 +252,8 @@ class SafetySnapshots:
     def restore_command(self, path: str, *, is_empty: bool = False) -> str:
         """Return the command that replaces the data of this node's shard by that of a safety snapshot."""
         cluster, stream = self._server.cluster, self._server.replication.state
-        host, port = stream.master_host or "127.0.0.1", stream.master_port or self._server.settings.port
-        port = port or self._server.settings.tls_port
+        host = stream.master_host or self._server.reactor.acceptor.local_host()
+        port = stream.master_port or self._server.settings.port or self._server.settings.tls_port
         if is_empty:
             return flush_command(host, port)
         slots = bits_to_ranges((cluster.myself.master or cluster.myself).slot_bits if cluster else ALL_SLOT_BITS)
