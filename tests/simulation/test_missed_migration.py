@@ -61,11 +61,10 @@ class Story:
         self.replica.command("CLUSTER", "FAILOVER", "TAKEOVER")
         self.world.run_until(lambda: self.replica.serves(KEPT_SLOT))
 
-    def check_set_aside(self) -> None:
-        self.world.run_until(lambda: any(file.state is State.UNVERIFIED for file in kept_by(self.master)), 15_000)
-        assert {MOVED_KEY} in [keys_in(self.master, file) for file in kept_by(self.master)]
-        assert self.target.command("GET", MOVED_KEY) is None
-        assert not self.master.state.importing
+    def check_fix_gives_key_to_owner(self) -> None:
+        assert MOVED_SLOT in self.master.state.importing, "check must fail"
+        perform(self.world, "tool fix at:node0")
+        assert self.target.command("GET", MOVED_KEY) == b"old"
 
     def check_return_of_slot(self, master: Node) -> None:
         self.world.run(500)
@@ -139,7 +138,7 @@ def test_a_rollback_to_a_snapshot_from_before_an_atomic_migration_drops_the_move
     except_for=["data-snapshot-key-by-key", "data-aof-whole", "folder-snapshot-whole", "folder-aof-key-by-key"]
 )
 def test_a_cluster_that_is_restored_from_before_a_move_has_its_keys(files: str, how: str, part: str) -> None:
-    """With its old nodes.conf, the source has the slot again. Otherwise it keeps the keys in a safety snapshot."""
+    """With its old nodes.conf, the source has the slot again. Otherwise ``fix`` gives the keys to the target."""
     story = Story(files, how)
     perform(story.world, "send nodes SAVE; copy-folder nodes")
     story.move_to(story.target)
@@ -147,25 +146,17 @@ def test_a_cluster_that_is_restored_from_before_a_move_has_its_keys(files: str, 
 
     perform(story.world, "tool fix at:node0")
 
-    if part == "folder":
-        assert story.master.command("GET", MOVED_KEY) == b"old"
-    else:
-        story.check_set_aside()
+    assert (story.master if part == "folder" else story.target).command("GET", MOVED_KEY) == b"old"
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize(("how", "origin"), [("key-by-key", "backup"), ("whole", "backup"), ("whole", "own snapshot")])
-def test_fix_revives_no_deleted_key_after_a_start_from_a_file_older_than_the_move(how: str, origin: str) -> None:
-    story = Story("snapshot", how)
-    source, backup = story.master, story.master.disk.read(f"{DIR}/dump.rdb")
+def test_fix_revives_no_deleted_key_after_a_start_from_an_own_snapshot_older_than_the_move() -> None:
+    story = Story("snapshot", "whole")
+    source = story.master
     story.stop(story.replica)
     story.world.run(GONE_MS)
     story.move_away_and_delete()
-    if origin == "backup":
-        story.stop(source)
-        source.disk.write(f"{DIR}/dump.rdb", backup)
-    else:
-        source.kill()
+    source.kill()
 
     perform(story.world, "start node0; wait 3000; tool fix at:node0")
 
@@ -213,7 +204,7 @@ def test_fix_distributes_the_dump_of_a_standalone_server_or_of_another_cluster(h
 
 
 @pytest.mark.ci
-def test_a_master_without_persistence_keeps_the_moved_keys_of_a_backup_in_a_safety_snapshot() -> None:
+def test_a_master_without_persistence_keeps_the_moved_keys_of_a_backup_for_fix() -> None:
     story = Story("snapshot", "key-by-key")
     backup = story.master.disk.read(f"{DIR}/dump.rdb")
     story.stop(story.replica)
@@ -222,9 +213,9 @@ def test_a_master_without_persistence_keeps_the_moved_keys_of_a_backup_in_a_safe
     story.master.disk.write(f"{DIR}/dump.rdb", backup)
     story.master.directives["save"] = ""
 
-    story.master.start()
+    perform(story.world, "start node0; wait 3000")
 
-    story.check_set_aside()
+    story.check_fix_gives_key_to_owner()
     assert not story.master.settings.save
 
 
@@ -245,7 +236,7 @@ def test_moved_keys_that_a_restored_directory_loses_survive_in_a_safety_snapshot
 
 @pytest.mark.ci
 @both_moves
-def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_in_a_safety_snapshot(how: str) -> None:
+def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_for_fix(how: str) -> None:
     story = Story("snapshot", how, "2 2 1")
     source, target = story.master, story.target
     target.command("SET", "{c}own", "old")
@@ -261,7 +252,7 @@ def test_masters_that_are_restored_in_turn_from_before_a_move_keep_its_keys_in_a
         assert node.serves(slot)
     story.world.run(2500)
 
-    story.check_set_aside()
+    story.check_fix_gives_key_to_owner()
 
 
 @pytest.mark.ci

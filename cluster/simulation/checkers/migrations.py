@@ -191,7 +191,8 @@ class Migrations(Rule):
             state, ledger = node.server.cluster, node.migrations.engine.ledger
             assert state is not None
             of_atomic_migrations = ledger.slots_in() | state.migrations.departed & ~ledger.departed
-            if of_atomic_migrations >> int(found[1]) & 1 and not node.engine.loaded_files.is_restored:
+            has_own_files = not (node.engine.loaded_files.is_restored or node.server.data.refill.source)
+            if of_atomic_migrations >> int(found[1]) & 1 and has_own_files:
                 self.world.fail(f"{node} treats the atomic migration of slot {found[1]} as a key-by-key one")
 
 

@@ -9,6 +9,7 @@ import pytest
 from cluster.admin.errors import Refused
 from cluster.base.native.rdb_strings import encode_length
 from cluster.slots.hashing import key_slot
+from cluster.store.recovery import sidecars
 from tests.store.persistence.rdb_samples import rdb
 from tests.support.loading import saved, tool
 from tests.support.servers import OurNode
@@ -113,6 +114,16 @@ def test_the_aof_of_another_server_stays_in_place(backups: Path, tmp_path: Path,
         tool("restore", "--offline", tmp_path, backups / "all.rdb")
 
     assert sorted(tmp_path.rglob("*")) == before
+
+
+@pytest.mark.ci
+def test_offline_restore_refuses_a_master_that_sentinels_monitor(backups: Path, tmp_path: Path) -> None:
+    sidecars.REPLICAS.write(str(tmp_path / "node-6379"), [1])
+
+    with pytest.raises(Refused, match="Sentinels monitor this server") as refusal:
+        tool("restore", "--offline", tmp_path, backups / "all.rdb")
+
+    assert "--replace" in refusal.value.hint and not (tmp_path / "dump.rdb").exists()
 
 
 def test_another_name_of_the_snapshot_must_be_given(backups: Path, tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.base.files.atomic_files import Replacement, Step, _may_give, sync_directory
+from cluster.base.files.atomic_files import Replacement, Step, _may_give, reason_with_owner, sync_directory
 from cluster.store.keyspace.keyspace import Keyspace
 from cluster.store.persistence.snapshot import SnapshotOptions, save_file
 from tests.support.disk_faults import fail, is_directory
@@ -134,3 +134,14 @@ def test_snapshot_is_closed_to_other_users_and_the_umask_decides_for_the_group(
     finally:
         os.umask(before)
     assert (tmp_path / "dump.rdb").stat().st_mode & 0o777 == mode
+
+
+def test_permission_error_names_the_other_owner_and_chown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    path, denied = tmp_path / "dump.rdb", PermissionError(errno.EACCES, "Permission denied")
+    path.touch()
+    assert reason_with_owner(denied, str(path)) == "Permission denied"
+
+    monkeypatch.setattr(os, "geteuid", lambda: 4242)
+
+    reason = reason_with_owner(denied, str(path))
+    assert f"{path} is the user with id {path.stat().st_uid}" in reason and f"chown -R 4242 {tmp_path}" in reason

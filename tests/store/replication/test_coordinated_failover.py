@@ -75,6 +75,20 @@ def test_a_replica_that_lacks_a_write_is_not_waited_for(target: tuple[str, int] 
     assert not world.server_view.paused and not world.replication.state.is_replica
 
 
+def test_failover_admits_its_target_again_after_the_link_has_dropped() -> None:
+    world = given_master_with(7001)
+    start(world, ("10.0.0.9", 7001))
+    world.replication.feed.drop(world.replication.feed.replicas[0], "The link is lost.")
+    world.replication.feed.replicas.clear()
+    world.sleep()
+
+    world.online_replica(7001)
+    catch_up(world, 7001)
+    world.sleep()
+
+    assert world.replication.state.failover is FailoverState.IN_PROGRESS
+
+
 def test_a_timeout_ends_it() -> None:
     world = given_master_with(7001)
     start(world, timeout_ms=2000)

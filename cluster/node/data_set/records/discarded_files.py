@@ -38,11 +38,6 @@ class DiscardedFiles:
             is_master = not server.loader.is_replica() and (cluster is None or cluster.rules.can_lose_data)
             self._pending = keep_if_replaced(loaded, is_ordinary_master=is_master, is_refill=False)
 
-    @property
-    def are_undecided(self) -> bool:
-        """True until the loaded files have won or lost."""
-        return self._pending is not None
-
     def before_following(self) -> None:
         """Forget the own files of a standalone master that an operator or a later failover makes a replica.
 

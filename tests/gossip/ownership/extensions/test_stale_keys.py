@@ -127,21 +127,19 @@ def test_restart_from_an_old_snapshot_deletes_keys_of_a_lost_slot_unless_it_was_
     assert (MOVED in bench.state.importing) is has_returned
 
 
-@pytest.mark.parametrize("is_of_cluster", [True, False])
-def test_restored_file_loses_its_keys_of_a_lost_slot_only_if_this_cluster_wrote_it(is_of_cluster: bool) -> None:
+def test_restored_file_keeps_its_keys_of_a_lost_slot_for_fix() -> None:
     bench = Master()
     bench.hear_new_owner()
     bench.effects.clear()
 
     bench.restart()
-    shard_id = bench.state.myself.shard_id if is_of_cluster else "f" * 40
-    bench.engine.loaded_files = DataFiles(provenance=Provenance.REPLACED, shard_id=shard_id)
+    bench.engine.loaded_files = DataFiles(provenance=Provenance.REPLACED)
     bench.do(bench.engine.verify_config_with_data(bench.now_ms))
     bench.link_to(bench.find("b"))
     bench.ticks(3 * TIMEOUT_MS, answering=[bench.find("b")])
 
-    assert deleted(bench) == ([MOVED] if is_of_cluster else [])
-    assert (MOVED in bench.state.importing) is not is_of_cluster
+    assert deleted(bench) == []
+    assert MOVED in bench.state.importing
 
 
 def test_nodes_conf_changes_when_only_the_set_of_slots_with_stale_keys_changes() -> None:
