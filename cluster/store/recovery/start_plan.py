@@ -246,7 +246,8 @@ def describe(survey: Survey, source: Source) -> DataFiles:
         is_empty=found.is_empty,
     )
     if not found.exists:  # Files that were deleted look like files that were lost.
-        provenance = Provenance.DECLARED if survey.is_declared else Provenance.OWN
+        is_meant = files.is_declared or files.provenance is Provenance.ROLLED_BACK  # NOSAVE before the first save.
+        provenance = files.provenance if is_meant else Provenance.OWN
         return attrs.evolve(files, provenance=provenance, is_current=False)
     if not found.is_readable:
         return attrs.evolve(files, provenance=Provenance.UNKNOWN)  # The load reports it.

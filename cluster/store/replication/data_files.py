@@ -36,8 +36,6 @@ class DataFiles:
     was_copied: bool = False
     """The files have another inode or modification time than the node has left. That never decides whose data wins."""
     is_aof: bool = False
-    shard_id: str = ""
-    """The shard that has written them. Only the files of Hashslot's cluster nodes name one."""
     was_stopped: bool = False
     """A shutdown has left files, and not a crash. They may be gone by now."""
     is_empty: bool = False

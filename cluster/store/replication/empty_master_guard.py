@@ -14,7 +14,7 @@ from typing import Final
 
 from cluster.base.errors import RESTARTED_EMPTY
 from cluster.base.settings import Settings
-from cluster.store.replication.data_files import NO_FILES, DataFiles
+from cluster.store.replication.data_files import NO_FILES, DataFiles, Provenance
 from cluster.store.replication.effects import Effect, Log
 from cluster.store.replication.history import ReplicationHistory
 from cluster.store.replication.replica import HAS_DATA, HISTORY_PREFIX, Announcement
@@ -48,7 +48,8 @@ class EmptyMasterGuard:
     def data_loaded(self, files: DataFiles, now_ms: int) -> None:
         """Note that loading at startup has finished."""
         state, view = self._state, self._server_view
-        state.started_empty = not (state.is_replica or self._settings.cluster_enabled or view.has_keys())
+        is_meant = view.has_keys() or files.provenance is Provenance.ROLLED_BACK
+        state.started_empty = not (state.is_replica or self._settings.cluster_enabled or is_meant)
         self._files, self._loaded, self._started_ms = files, view.history(), now_ms
 
     def examine(self, announced: Announcement, name: str, replid: str, offset: int, now_ms: int) -> None:

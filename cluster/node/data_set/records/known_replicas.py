@@ -52,7 +52,7 @@ class KnownReplicas:
 
     def read(self) -> None:
         words = sidecars.REPLICAS.read(self._base())
-        self.was_monitored = words[:1] == ["1"]
+        self.was_monitored = sidecars.was_monitored(self._base())
         self.unfinished = self._unfinished_at_start = words.count(_UNFINISHED)
         self.streams = [span for word in words if (span := parse_span(word)) is not None]
         for login, _, address in (word.partition("@") for word in words):

@@ -13,8 +13,6 @@ import contextlib
 import os
 from typing import TYPE_CHECKING
 
-import attrs
-
 from cluster.base.files.atomic_files import remove_quietly, sync_directory
 from cluster.base.machine import MACHINE
 from cluster.gossip.state import Backup
@@ -25,7 +23,7 @@ from cluster.store.persistence.snapshot_head import SnapshotHead, read_head
 from cluster.store.recovery import sidecars
 from cluster.store.recovery.file_records import NO_CONTENT, NONE, Ending, FileRecord
 from cluster.store.recovery.start_plan import Survey, present_record
-from cluster.store.replication.data_files import NO_FILES, DataFiles
+from cluster.store.replication.data_files import NO_FILES, DataFiles, Provenance
 from cluster.store.replication.history import parse_span
 
 if TYPE_CHECKING:
@@ -75,7 +73,7 @@ class OwnFiles:
     def note_load(self, files: DataFiles) -> None:
         """Add what the record knows about a snapshot. A master that goes back to older data begins a new branch."""
         server, tracker = self._server, self._server.data.history_tracker
-        self.loaded = attrs.evolve(files, shard_id=server.ledger_records.shard_id)
+        self.loaded = files
         if not files.is_aof and (position := parse_span(self._record.branch)) is not None:
             tracker.branch(position)
         if not files.is_aof and server.loader.is_replica() and self._record.data_source != NONE:
@@ -83,6 +81,8 @@ class OwnFiles:
         # Files without a position get one too, so that a replica can later prove that it descends from them.
         if not server.loader.is_replica() and (files.is_deliberate or tracker.present().position is None):
             self._branch()
+        if files.provenance is Provenance.ROLLED_BACK and not server.replication.has_keys():
+            server.data.refill.replicas.note_flush()  # Or a second restart would refill what this one has given up.
 
     def _branch(self) -> None:
         server = self._server
@@ -202,19 +202,20 @@ class OwnFiles:
         if state.is_replica or not state.rules.can_lose_data:
             return False
         is_outdated = server.keyspace.dirty > 0 or server.settings.appendonly
-        return is_outdated and MACHINE.files.exists(self._snapshot_path)
+        return is_outdated and server.stopping.has_snapshot_to_return_to()
 
     def process_ends(self) -> None:
         """Record how the shutdown has left the files."""
         server, record = self._server, self._record
         if server.saving.path() != self._snapshot_path:  # CONFIG SET dbfilename: the record stays as after a crash.
             return
+        has_file = MACHINE.files.exists(self._snapshot_path)
         if server.stopping.has_saved:
             record = record._replace(ending=Ending.FINAL)
-        elif not MACHINE.files.exists(self._snapshot_path):
-            record = record._replace(snapshot=NO_CONTENT)
         elif server.stopping.rolls_back and self._can_roll_back():
-            record = record._replace(ending=Ending.ROLLBACK)
+            record = record._replace(ending=Ending.ROLLBACK, snapshot=record.snapshot if has_file else NO_CONTENT)
+        elif not has_file:
+            record = record._replace(snapshot=NO_CONTENT)
         else:
             record = record._replace(ending=Ending.STOPPED)
         if server.settings.appendonly:
@@ -241,6 +242,7 @@ class OwnFiles:
         replicates = server.replication.feed.backlog is not None or server.replication.state.is_replica
         signs = replicates, server.settings.appendonly
         has_snapshot = self._has_begun_save or self._record.snapshot != NO_CONTENT
+        has_snapshot |= self._record.ending == Ending.ROLLBACK
         return self._is_on_disk or server.cluster is not None or all(signs) or (has_snapshot and any(signs))
 
     def _create(self, record: FileRecord) -> None:

@@ -102,6 +102,7 @@ def test_a_crash_before_the_manifest_names_the_new_base_loses_nothing() -> None:
     story.stop("kill")
     for path in story.node.disk.files(AOF_DIRECTORY):
         story.node.disk.write(path, b"REDIS00" if path.endswith(".rdb") else None)
+    story.node.disk.write(f"{AOF_DIRECTORY}/temp-appendonly.aof.manifest", b"")
     story.start()
     story.restart("cut_power")
     assert (story.data(), story.kept()) == ([b"order"], [])
