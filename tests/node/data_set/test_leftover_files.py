@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+
 import pytest
 
 from cluster.simulation.machines.node import DIR, NODES_CONF
@@ -11,7 +13,8 @@ from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.replication import in_sync
 from tests.support.servers import OurNode
 from tests.support.simulated_restarts import SNAPSHOTS
-from tests.support.waiting import eventually
+from tests.support.waiting import PATIENCE, eventually
+from tests.support.wire import encode
 
 pytestmark = pytest.mark.slow
 LIBRARY = "#!lua name=old\nredis.register_function('f', function() return 1 end)"
@@ -77,3 +80,21 @@ def test_command_that_undoes_a_refill_names_the_bound_address() -> None:
     perform(world, "start node0; wait 100")
 
     assert node.ip in node.inside(lambda: node.server.data.erase_guard.files.restore_command("", is_empty=True))
+
+
+def test_password_is_not_sent_to_another_program_at_the_address_of_a_former_replica() -> None:
+    with OurNode(password="secret") as master, OurNode(password="secret", replicaof=f"127.0.0.1 {master.port}") as old:
+        master.call("SET", "key", "x")
+        in_sync(master, old)
+        master.kill9()
+        master.start()
+        assert master.call("GET", "key") == b"x", "a replica that calls gets the login"
+        in_sync(master, old)
+        old.stop()
+        master.stop()
+
+        with socket.create_server(("127.0.0.1", old.port)) as listener:
+            listener.settimeout(PATIENCE)
+            master.start(wait=False)
+            with listener.accept()[0] as connection:
+                assert connection.recv(1000) == encode("REPLCONF", "REFILL", "STATUS")

@@ -218,8 +218,11 @@ class Refill:
         async def ask(address: Address) -> None:
             if address in search.silent:
                 return
+            has_login = self._may_log_in(address)
             with contextlib.suppress(OSError, ValueError), await self._open(address) as link:
-                reports[address] = (await self._report_of(link))._replace(has_called=address in self._callers)
+                report = await self._report_of(link)
+                awaits_call = report.is_refused and not has_login
+                reports[address] = report._replace(has_called=address in self._callers, awaits_call=awaits_call)
             if suffice(reports):
                 nursery.cancel_scope.cancel()
 
@@ -241,10 +244,17 @@ class Refill:
             return Report(is_refused=True)
         return parse_report(fields, self._server.settings.maxmemory)
 
+    def _may_log_in(self, address: Address) -> bool:
+        """Return False for a listed address at which any program may listen by now, and would learn the password.
+
+        In a cluster and under Sentinel, the password goes to the addresses of known members anyway.
+        """
+        return self._server.cluster is not None or self.replicas.was_monitored or address in self._callers
+
     async def _open(self, address: Address) -> PeerConnection:
         server, settings = self._server, self._server.settings
         peer = Peer(*address, has_requirepass=self.replicas.addresses.get(address, False))
-        logins = auth_commands(server, Purpose.REFILL, peer)
+        logins = auth_commands(server, Purpose.REFILL, peer) if self._may_log_in(address) else []
         with trio.move_on_after(ANSWER_S):
             return await PeerConnection.open(server, *address, uses_tls=settings.tls_replication, logins=logins)
         raise TimeoutError("it does not answer")
