@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from cluster.admin.address import Address, is_url, parse_address, parse_url
@@ -16,15 +16,16 @@ from cluster.admin.comparing.sides import Backup, Node, Servers
 from cluster.admin.comparing.suspects import SUSPECTS_MAX
 from cluster.admin.connection import Credentials
 from cluster.admin.contacts import first_answering
-from cluster.admin.errors import Aborted, Refused, UsageError
+from cluster.admin.errors import Aborted, NodeError, Refused, UsageError
 from cluster.admin.loading.equality import Mismatch
 from cluster.admin.loading.key_router import KeyRouter
-from cluster.admin.loading.replicas import find_replicas, open_router
+from cluster.admin.loading.replicas import Replica, find_replicas, open_router
 from cluster.admin.loading.restore_files import find_files
 from cluster.admin.loading.source_account import SourceAccount
 from cluster.admin.loading.source_login import source_login
 from cluster.admin.nodes.copy_checks import Survey
 from cluster.admin.nodes.memory import evicts
+from cluster.admin.nodes.node_config import followers
 from cluster.admin.passwords import without_logins
 from cluster.admin.printable import printable_name
 from cluster.admin.tls import TlsOptions
@@ -98,6 +99,13 @@ def _owners(router: KeyRouter) -> list[Address]:
     return [address for address in router.masters if address in owners]
 
 
+def _outsiders(router: KeyRouter, info: Mapping[str, str], members: Sequence[Replica]) -> list[Address]:
+    """Return the replicas of a master that its cluster does not list, such as the old nodes after a hand-over."""
+    listed = followers(info)
+    is_complete = not router.is_cluster or len(listed) <= len(members)  # A member can have two addresses.
+    return [] if is_complete else [address for address in listed if address not in router.rows]
+
+
 class _Comparison:
     def __init__(self, context: Context, stack: contextlib.ExitStack, accepts_touch: bool) -> None:
         self._context, self._console = context, context.console
@@ -140,22 +148,31 @@ class _Comparison:
         masters = {address: Node(router, address, operand.database) for address in _owners(router)}
         infos = {address: node.surveys[0].info for address, node in masters.items()}
         if not router.is_cluster and (info := infos[router.contact])["role"] != "master":
-            master = f"{info.get('master_host')}:{info.get('master_port')}"
-            raise Refused(f"[ERR] {router.contact} is a replica. Give the address of its master, {master}.")
+            its_master = f"{info.get('master_host')}:{info.get('master_port')}"
+            raise Refused(f"[ERR] {router.contact} is a replica. Give the address of its master, {its_master}.")
         replicas = [replica for replica in find_replicas(router, infos) if replica.master in masters]
-        if not replicas:
+        found = {address: [replica for replica in replicas if replica.master == address] for address in masters}
+        outsiders = {address: _outsiders(router, infos[address], found[address]) for address in masters}
+        if not replicas and not any(outsiders.values()):
             raise Refused(f"[ERR] {router.contact} knows no replica, so there is nothing to compare.")
-        for address in masters:
-            if all(replica.master != address for replica in replicas):
+        account = self._accounts[-1]
+        for address, master in masters.items():
+            if not found[address] and not outsiders[address]:
                 self._console.warn(f"*** WARNING: {address} has no replica.")
-        for replica in replicas:
-            assert replica.master is not None
-            if replica.unreachable_reason or replica.info.get("loading") == "1":
-                self._console.left_out("node", str(replica.address), replica.unreachable_reason or "It is loading.")
-            else:
-                node = Node(router, replica.address, operand.database)
-                self._accounts[-1].include(replica.address)
-                yield masters[replica.master], node
+            for replica in found[address]:
+                if replica.unreachable_reason or replica.info.get("loading") == "1":
+                    self._console.left_out("node", str(replica.address), replica.unreachable_reason or "It is loading.")
+                else:
+                    account.include(replica.address)
+                    yield master, Node(router, replica.address, operand.database)
+            for outsider in outsiders[address]:
+                try:
+                    node = Node(self._router(operand._replace(address=outsider)), outsider, operand.database)
+                except NodeError as error:
+                    self._console.left_out("node", str(outsider), " ".join(str(error).split()))
+                else:
+                    self._accounts[-1].include(outsider)
+                    yield master, node
 
     def run(self, pairs: Sequence[tuple[Servers | Backup, Servers | Backup]]) -> None:
         self._ask_before_touching([node for pair in pairs for side in pair for node in side.surveys])

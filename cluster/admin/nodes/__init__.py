@@ -6,5 +6,6 @@
 - Capabilities: ``versions``, ``types``, ``databases``.
 - Configuration: ``node_config``, ``indexes``, ``tokens``, ``user_rules``, ``user_export``, ``user_differences``.
 - Shards: ``durable_shards``, ``failing_replicas``, and ``plain_shards`` for the port for standalone clients.
+- Copies: ``copy_checks`` has the check and the account of all commands that copy keys, and ``clocks`` compares times.
 - Mistakes in the setup: ``replica_links`` finds replicas that cannot sync.
 """

@@ -185,6 +185,18 @@ def test_replica_of_a_cluster_that_does_not_answer_is_left_out() -> None:
         ]
 
 
+def test_replicas_include_the_old_nodes_of_a_hand_over() -> None:
+    with ClusterFixture(masters=1) as cluster, OurNode(cluster=True) as new:
+        (old,) = cluster.nodes
+        old.call("SET", "a", 1)
+        assert run_cli(["hand-over", old.address, new.address, "--yes"]).status == 0
+        in_sync(new, old)
+
+        ending = run_cli(["compare", new.address, "--replicas"])
+
+        assert ending.status == 0 and f"Comparing {new.address} with {old.address}" in ending.out, ending
+
+
 def test_compare_does_not_count_as_a_use_of_a_key(servers) -> None:
     one, other, _ = servers
     for server in (one, other):
