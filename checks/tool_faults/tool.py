@@ -22,8 +22,9 @@ from cluster.admin.loading import key_loader, source_snapshot
 from tools.redis_cluster_cli import main
 
 _STEP: Final = re.compile(
-    rb"\r\n(ADDSLOTS|BGSAVE|DEL|EVAL|EVALSHA|EXEC|FAILOVER|FLUSH|FLUSHALL|FORGET|LOAD|MEET|MIGRATE|MIGRATESLOTS|PAUSE"
-    rb"|PSYNC|REPLICATE|RESET|RESTORE|REWRITE|SAVE|SET|SETSLOT|SETUSER|SHUTDOWN|SYNC|UNLINK|UNPAUSE|WAIT)\r\n"
+    rb"\r\n(ADDSLOTS|BACKUP|BGSAVE|DEL|EVAL|EVALSHA|EXEC|FAILOVER|FLUSH|FLUSHALL|FORGET|LOAD|MEET|MIGRATE"
+    rb"|MIGRATESLOTS|PAUSE|PSYNC|REPLICATE|RESET|RESTORE|REWRITE|SAVE|SET|SETSLOT|SETUSER|SHUTDOWN|SYNC|UNLINK|UNPAUSE"
+    rb"|WAIT)\r\n"
     rb"|\r\nSLOWLOG\r\n|\*2\r\n\$4\r\nTYPE\r\n"
 )
 """The words of the requests that change a node, that copy its data, or that fill a listing."""
