@@ -1,6 +1,7 @@
 """Checks that each backup under load, slot migrations and failovers is consistent, or fails with its cause.
 
-    python -m checks.backups                                 100 backups
+    python -m checks.backups                                 100 backups, and 100 moments of a continuous backup
+    python -m checks.backups --backups 0 --seed 7            only the moments (restore_points.py)
     python -m checks.backups --durable --keys 1000000        durable shards, and more data
     python -m checks.backups --kind real                     redis-server
 
@@ -14,6 +15,7 @@ from __future__ import annotations
 import argparse
 import collections
 import contextlib
+import functools
 import itertools
 import json
 import random
@@ -27,10 +29,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
+from checks import restore_points
 from cluster.admin.backups.manifest import read_manifest, verify
 from cluster.store.persistence.rdb_reader import RdbParser, RdbSink, load_slices
 from tests.support.clusters import SLOTS, ClusterFixture, key_slot
-from tests.support.servers import Server, hashslot_cli, redis_cli
+from tests.support.followers import Follower, now_ms
+from tests.support.servers import OurNode, Server, hashslot_cli, redis_cli
 from tests.support.waiting import Timeout, eventually
 from tests.support.wire import ReplyError
 from tests.support.writers import RETRY_PAUSE, RedirectingClient
@@ -90,6 +94,8 @@ class Load:
         self._numbers = itertools.count()
         self._client = RedirectingClient(node.port for node in cluster.nodes)
         self.longest_wait = 0.0
+        self.crashes: list[tuple[float, float]] = []
+        """The Unix milliseconds of each kill, and of the end of its failover."""
         self.disturbances: collections.Counter[str] = collections.Counter()
         self.constant_keys = [b"%b:%d" % (tag, number) for tag in TAGS for number in range(TAGGED_KEYS)]
         self.constant_keys += [b"{filler%d}:%d" % (number % 3000, number) for number in range(keys)]
@@ -182,8 +188,10 @@ class Load:
         cluster.wait_in_sync()
         master = cluster.master_of(slot)
         with cluster.detecting_failures():
+            killed_ms = now_ms()
             master.kill9()
             eventually(lambda: cluster.master_of(slot) is not master, timeout=60)
+            self.crashes.append((killed_ms, now_ms()))
         master.restart()
         cluster.wait_ok(60)
         cluster.wait_in_sync(60)
@@ -249,14 +257,71 @@ def _control_is_wrong(cluster: ClusterFixture, load: Load, directory: Path) -> b
     return bool(fault_of(values, load.constant_keys))
 
 
+def _check_moments(cluster: ClusterFixture, load: Load, root: Path, options: argparse.Namespace) -> bool:
+    """Follow a disturbed cluster, and restore random moments. Return whether all is right."""
+    rng, follower = random.Random(options.seed), Follower(cluster.nodes[0].address, root / "continuous")
+    writers = restore_points.Writers([node.port for node in cluster.nodes], [tag + b":list" for tag in TAGS])
+    moves = [load.migrate_atomically] * (options.kind in ("ours", "valkey-9.1"))
+    moves += [load.move_key_by_key] * (not options.durable)
+
+    def move_slots() -> None:
+        end = time.monotonic() + 8
+        while time.monotonic() < end:
+            rng.choice(moves)()
+
+    load.disturbances.clear()
+    with follower, contextlib.closing(writers):
+        first_ms = follower.await_point()
+        with contextlib.ExitStack() as stack:
+            for client in writers.clients:
+                stack.enter_context(repeating(functools.partial(writers.write, client)))
+            stack.enter_context(repeating(lambda: restore_points.kill_follower(follower, rng, load.disturbances)))
+            stack.enter_context(repeating(move_slots, load.fail_over, move_slots, load.crash, move_slots))
+            time.sleep(max(2 * options.moments, 40))
+        last_ms = follower.await_point()
+        assert follower.stop() == 0, "the follower fails at SIGTERM"
+        record = restore_points.Record(writers.writes, writers.read_lists(), load.crashes)
+    print("Meanwhile:", ", ".join(f"{count} {name}" for name, count in load.disturbances.items()), flush=True)
+    cluster.close()  # A restore has only the directory.
+    moments = sorted(rng.randint(first_ms, last_ms) for _ in range(options.moments))
+    with OurNode() as target:
+        outcomes = restore_points.restore_moments(follower, target, record, load.constant_keys, moments)
+    print(
+        f"{len(moments)} moments among {len(record.writes)} writes: {outcomes['right']} are right, "
+        f"{outcomes['refused']} are refused with their gap, {outcomes['wrong']} are wrong"
+    )
+    has_passed = not outcomes["wrong"] and outcomes["right"] >= restore_points.RESTORED_SHARE_MIN * len(moments)
+    if not has_passed:
+        print(follower.list()["output"], follower.output())
+    return has_passed
+
+
+def _check_backups(cluster: ClusterFixture, load: Load, root: Path, options: argparse.Namespace) -> bool:
+    """Take backups of a calm and of a disturbed cluster. Return whether all is right."""
+    is_ours, few = options.kind == "ours", max(options.backups // 10, 2)
+    with repeating(load.write):
+        calm = _longest_wait(load, lambda: time.sleep(few))
+        wait = _longest_wait(load, lambda: [_back_up(cluster, root / f"timed-{number}") for number in range(few)])
+        print(f"Longest wait of a write: {wait * 1000:.0f} ms in {few} backups, {calm * 1000:.0f} ms without backups")
+        caught = sum(_control_is_wrong(cluster, load, root / f"control-{number}") for number in range(few))
+        print(f"Control: {caught} of {few} backups of redis-cli are inconsistent")
+        migrations = [load.migrate_atomically] * is_ours + [load.move_key_by_key] * (not options.durable)
+        # In other shards than ours, a crash can lose an acknowledged number, which would count against the backup.
+        with repeating(*migrations * 4, load.fail_over, *migrations * 4, load.crash if is_ours else load.fail_over):
+            wrong = _count_faults(cluster, load, root, options.backups, f"{options.backups} backups")
+        print("Meanwhile:", ", ".join(f"{count} {name}" for name, count in load.disturbances.items()))
+    return not wrong and bool(caught) and not (is_ours and wait > WAIT_MAX)
+
+
 def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--backups", type=int, default=100)
+    parser.add_argument("--moments", type=int, default=100)
+    parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--keys", type=int, default=30_000)
     parser.add_argument("--kind", default="ours", choices=("ours", "real", "redis-8.0", "redis-8.8", "valkey-9.1"))
     parser.add_argument("--durable", action="store_true")
     options = parser.parse_args(argv)
-    is_ours, few = options.kind == "ours", max(options.backups // 10, 2)
     with contextlib.ExitStack() as stack:
         root = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         cluster = stack.enter_context(ClusterFixture(3, 1 + options.durable, options.kind)).prevent_failovers()
@@ -268,18 +333,9 @@ def main(argv: Sequence[str] | None = None) -> int:
             eventually(lambda: all(master.cluster_info().get("durable_state") == "ok" for master in masters))
         load = stack.enter_context(contextlib.closing(Load(cluster, options.keys)))
         cluster.wait_in_sync(120)
-        stack.enter_context(repeating(load.write))
-        calm = _longest_wait(load, lambda: time.sleep(few))
-        wait = _longest_wait(load, lambda: [_back_up(cluster, root / f"timed-{number}") for number in range(few)])
-        print(f"Longest wait of a write: {wait * 1000:.0f} ms in {few} backups, {calm * 1000:.0f} ms without backups")
-        caught = sum(_control_is_wrong(cluster, load, root / f"control-{number}") for number in range(few))
-        print(f"Control: {caught} of {few} backups of redis-cli are inconsistent")
-        migrations = [load.migrate_atomically] * is_ours + [load.move_key_by_key] * (not options.durable)
-        # In other shards than ours, a crash can lose an acknowledged number, which would count against the backup.
-        with repeating(*migrations * 4, load.fail_over, *migrations * 4, load.crash if is_ours else load.fail_over):
-            wrong = _count_faults(cluster, load, root, options.backups, f"{options.backups} backups")
-        print("Meanwhile:", ", ".join(f"{count} {name}" for name, count in load.disturbances.items()))
-    return int(bool(wrong or not caught or (is_ours and wait > WAIT_MAX)))
+        are_backups_right = not options.backups or _check_backups(cluster, load, root, options)
+        are_moments_right = not options.moments or _check_moments(cluster, load, root, options)
+    return int(not (are_backups_right and are_moments_right))
 
 
 if __name__ == "__main__":
