@@ -118,12 +118,12 @@ groups:
       - alert: BackupOld
         expr: >-
           time() - max by (job) (hashslot_last_backup_timestamp_seconds) > 26 * 3600
-          unless time() - max by (job) (hashslot_restore_point_timestamp_seconds) < 26 * 3600
+          unless time() - (max by (job) (hashslot_restore_point_timestamp_seconds) > 0) < 26 * 3600
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "No node has recorded a backup in the last 26 hours."}
       - alert: RestorePointOld
-        expr: time() - max by (job) (hashslot_restore_point_timestamp_seconds) > 120
+        expr: time() - (max by (job) (hashslot_restore_point_timestamp_seconds) > 0) > 120
         for: 3m
         labels: {severity: warning}
         annotations: {summary: "backup --follow has ended or is behind. Its output names the cause."}

@@ -210,7 +210,7 @@ class Catalog:
 
     def pieces_since(self, position: Position, earlier: Iterable[Position]) -> list[Piece]:
         """Return the bytes that lead to a position from the history of earlier ones, or else from its base."""
-        ends = dict(earlier)
+        ends = {one.replid: one.offset for one in earlier}
         replid, offset = position
         later: list[Piece] = []
         while True:

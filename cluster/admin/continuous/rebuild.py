@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import hashlib
 import os
 import tempfile
@@ -97,11 +98,13 @@ def _show(console: Console, point: Point, at_ms: int | None) -> None:
 def _write_backup(console: Console, archive: Archive, catalog: Catalog, point: Point, directory: str) -> None:
     console.info(f">>> Replaying {len(point.shards)} shard(s)")
     shards = []
-    for number, (shard, position) in enumerate(zip(point.shards, point.positions, strict=True), 1):
-        path = os.path.join(directory, f"shard-{number}.rdb")
-        _replay_shard(console, archive, catalog, shard, position, path)
-        slots = shard.slots, shard.migrating, shard.importing
-        shards.append(ShardFile(_describe(path), *slots, {}, shard.node_id, shard.address, shard.version, 0))
+    with contextlib.closing(replay.Replayer(directory)) as replayer:
+        for number, (shard, position) in enumerate(zip(point.shards, point.positions, strict=True), 1):
+            path = os.path.join(directory, f"shard-{number}.rdb")
+            write = functools.partial(replayer.replay, compat_mode=shard.compat_mode, path=path)
+            _replay_shard(console, archive, catalog, shard, position, write)
+            slots = shard.slots, shard.migrating, shard.importing
+            shards.append(ShardFile(_describe(path), *slots, {}, shard.node_id, shard.address, shard.version, 0))
     users = None
     if point.users.rules:
         with open(path := os.path.join(directory, USERS_NAME), "wb") as file:
@@ -119,7 +122,12 @@ def _describe(path: str) -> File:
 
 
 def _replay_shard(
-    console: Console, archive: Archive, catalog: Catalog, shard: Shard, position: Position, path: str
+    console: Console,
+    archive: Archive,
+    catalog: Catalog,
+    shard: Shard,
+    position: Position,
+    write: Callable[[replay.Input], None],
 ) -> None:
     """Replay the shortest route. If its base is damaged, begin at an earlier one."""
     route = catalog.route(position)
@@ -128,14 +136,13 @@ def _replay_shard(
     try:
         total = route.base.size + sum(piece.end - piece.start for piece in route.pieces)
         with console.progress(f"Replaying {shard.address} (MB)", total >> 20) as bar:
-            data = replay_input(archive, route, lambda size: bar.show(size >> 20))
-            replay.replay(data, shard.compat_mode, path)
+            write(replay_input(archive, route, lambda size: bar.show(size >> 20)))
     except Damaged as damage:
         if damage.path == archive.path_of(route.base):
             catalog.remove(route.base)
             if catalog.route(position):
                 console.warn(f"*** WARNING: {damage.path} is damaged, so the replay begins at an earlier base.")
-                _replay_shard(console, archive, catalog, shard, position, path)
+                _replay_shard(console, archive, catalog, shard, position, write)
                 return
         listing = cli_command("restore", "--list", as_argument(archive.path), "--check")
         raise Refused(f"{damage} {_UNCHANGED}", f"To see what can still be restored: {listing}") from None

@@ -14,7 +14,7 @@ import re
 import socket
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import Final, NamedTuple
 
 from cluster.admin.loading.aof_replay import node_command
@@ -27,6 +27,7 @@ _DIRECTIVES: Final = {
     "port": "0",
     "unixsocket": "socket",
     "save": '""',
+    "save-lost-writes": "no",
     "databases": "1024",
     "proto-max-bulk-len": "4gb",
     "rdbcompression": "no",
@@ -40,6 +41,7 @@ _IDLE_ACKS_MAX: Final = 60
 """A replica acknowledges each second. If its offset stands still, it waits for the rest of a command."""
 _FAILED_COMMAND: Final = re.compile(r"error to its master: '(.*)' after processing the command '(.*)'")
 _LOG_LINES: Final = 3
+_LOG_BYTES_MAX: Final = 16 << 20
 _EMPTY_SNAPSHOT: Final = b"REDIS0009\xff" + bytes(8)
 
 
@@ -51,6 +53,13 @@ class Input(NamedTuple):
     base_size: int
     base: Iterable[bytes]
     stream: Iterable[bytes]
+
+
+class _Server(NamedTuple):
+    compat_mode: str
+    work: str
+    listener: socket.socket
+    process: subprocess.Popen[bytes]
 
 
 def play_master(listener: socket.socket, password: bytes, data: Input, is_running: Callable[[], bool]) -> None:
@@ -141,41 +150,49 @@ class _Acks:
             self._offset, self._text = int(found[1]), found.string[found.end() :]
 
 
-def replay(data: Input, compat_mode: str, path: str) -> None:
-    """Write the snapshot to ``path``. Raises ReplayFailed with the server's reason, and what ``data`` raises."""
-    password = MACHINE.process.random_bytes(20).hex()
-    with (
-        tempfile.TemporaryDirectory(dir=os.path.dirname(path)) as work,
-        socket.create_server(("127.0.0.1", 0)) as listener,
-    ):
-        master = {"replicaof": f"127.0.0.1 {listener.getsockname()[1]}", "masterauth": password}
+class Replayer:
+    """Replays one shard after the other. They share a server, because its start takes longer than a short replay."""
+
+    def __init__(self, directory: str) -> None:
+        self._directory = directory
+        self._password = MACHINE.process.random_bytes(20).hex()
+        self._stack = contextlib.ExitStack()
+        self._running: _Server | None = None
+
+    def replay(self, data: Input, compat_mode: str, path: str) -> None:
+        """Write the snapshot to ``path``. Raises ReplayFailed with the server's reason, and what ``data`` raises."""
+        if self._running is None or self._running.compat_mode != compat_mode:
+            self.close()
+            self._running = self._start(compat_mode)
+        server, self._running = self._running, None  # After a failure, the next replay gets a new one.
         try:
-            with _temporary_server(work, compat_mode, master) as server:
-                play_master(listener, password.encode(), data, lambda: server.poll() is None)
+            play_master(server.listener, self._password.encode(), data, lambda: server.process.poll() is None)
         except ReplayFailed as failure:
-            raise ReplayFailed(_cause_in_log(work, str(failure))) from None
-        os.rename(os.path.join(work, SNAPSHOT_NAME), path)
+            raise ReplayFailed(_cause_in_log(server.work, str(failure))) from None
+        os.rename(os.path.join(server.work, SNAPSHOT_NAME), path)
+        self._running = server
 
+    def _start(self, compat_mode: str) -> _Server:
+        enter = self._stack.enter_context
+        work = enter(tempfile.TemporaryDirectory(dir=self._directory))
+        listener = enter(socket.create_server(("127.0.0.1", 0)))
+        master = {"replicaof": f"127.0.0.1 {listener.getsockname()[1]}", "masterauth": self._password}
+        with open(os.path.join(work, "node.conf"), "w") as file:
+            file.writelines(f"{name} {value}\n" for name, value in (_DIRECTIVES | master).items())
+        command = [*node_command(), "node.conf", "--compatible-with", compat_mode]
+        with open(os.path.join(work, "log"), "wb") as log:
+            process = enter(subprocess.Popen(command, cwd=work, stdin=subprocess.DEVNULL, stdout=log, stderr=log))
+        self._stack.callback(process.kill)
+        return _Server(compat_mode, work, listener, process)
 
-@contextlib.contextmanager
-def _temporary_server(work: str, compat_mode: str, more: dict[str, str]) -> Iterator[subprocess.Popen[bytes]]:
-    with open(os.path.join(work, "node.conf"), "w") as file:
-        for name, value in (_DIRECTIVES | more).items():
-            file.write(f"{name} {value}\n")
-    command = [*node_command(), "node.conf", "--compatible-with", compat_mode]
-    with (
-        open(os.path.join(work, "log"), "wb") as log,
-        subprocess.Popen(command, cwd=work, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as server,
-    ):
-        try:
-            yield server
-        finally:
-            server.kill()
+    def close(self) -> None:
+        self._running = None
+        self._stack.close()
 
 
 def _cause_in_log(work: str, symptom: str) -> str:
     with open(os.path.join(work, "log"), errors="replace") as file:
-        text = file.read(1 << 20)
+        text = file.read(_LOG_BYTES_MAX)
     if (failed := _FAILED_COMMAND.search(text)) and failed[2] != "SAVE":
         return f"Hashslot cannot replay its command {failed[2].upper()}: {failed[1].partition(', with args')[0]}"
     warnings = [line.partition(" # ")[2] for line in text.splitlines() if " # " in line and "WARNING" not in line]
@@ -185,9 +202,12 @@ def _cause_in_log(work: str, symptom: str) -> str:
 def can_replay(name: str, compat_mode: str) -> bool:
     """Return whether a replica knows a command, by sending it one without arguments. Raises OSError."""
     data = Input(len(_EMPTY_SNAPSHOT), [_EMPTY_SNAPSHOT], [bulk_array([name.encode()])])
-    with tempfile.TemporaryDirectory(dir=MACHINE.files.temporary_directory()) as directory:
+    with (
+        tempfile.TemporaryDirectory(dir=MACHINE.files.temporary_directory()) as directory,
+        contextlib.closing(Replayer(directory)) as replayer,
+    ):
         try:
-            replay(data, compat_mode, os.path.join(directory, SNAPSHOT_NAME))
+            replayer.replay(data, compat_mode, os.path.join(directory, SNAPSHOT_NAME))
         except ReplayFailed as failure:
             return "unknown command" not in str(failure)
     return True

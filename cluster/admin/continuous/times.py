@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
@@ -17,7 +18,9 @@ def parse_time(text: str) -> int | None:
     if text.lower() == LATEST:
         return None
     try:
-        typed = datetime.fromisoformat(text.strip().upper().removesuffix(" UTC") + "Z" * text.upper().endswith(" UTC"))
+        if ":" not in text:  # A date alone would mean midnight.
+            raise ValueError(text)
+        typed = datetime.fromisoformat(re.sub(" UTC$", "Z", text.strip().upper()))
         readings = sorted({(typed.replace(fold=fold).astimezone() - _EPOCH) // _MS for fold in (0, 1)})
     except (ValueError, OverflowError, OSError):
         raise UsageError(

@@ -12,20 +12,19 @@ from cluster.store.sessions.session import Session
 
 class FollowerReport:
     def __init__(self) -> None:
-        self.point_unix_s: int | None = None
-        """0: the follower has no restore point. None: no follower has reported."""
+        self.point_unix_s = 0
+        """0: no follower has reported a restore point."""
         self._client: Session | None = None
 
     def note(self, client: Session, age_ms: int | None) -> None:
+        self._client = None if age_ms is None else client
         if age_ms is None:
-            self.point_unix_s, self._client = None, None
-            return
-        # A follower that restarts again and again without reaching a point must not hide the age of the last one.
-        point_unix_s = max(clock.system_unix_ms() - age_ms, 0) // 1000 if age_ms >= 0 else self.point_unix_s
-        self.point_unix_s, self._client = point_unix_s or 0, client
+            self.point_unix_s = 0
+        elif age_ms >= 0:  # A follower that restarts without reaching a point must not hide the age of the last one.
+            self.point_unix_s = max(clock.system_unix_ms() - age_ms, 0) // 1000
 
     def info(self) -> str:
-        if self.point_unix_s is None or self._client is None:
+        if self._client is None:
             return ""
         age_s = max(clock.system_unix_ms() // 1000 - self.point_unix_s, 0) if self.point_unix_s else -1
         is_connected = self._client.id in self._client.server.sessions.by_id

@@ -23,6 +23,10 @@ SCENARIOS: Final = {
         "an operator uses the real redis-cluster-cli during faults, and follows the how-to pages",
         only=" ".join(CLI_OPERATIONS),
     ),
+    "continuous-backup": Scenario(
+        "backup --follow records servers under faults, and some of its points are restored",
+        only="continuous-backup continuous-backup-of-migration",
+    ),
     "cli-cache": Scenario(
         "a cache keeps its data over shutdown, and a later crash of a shard brings no old data back", (_CACHE,)
     ),
