@@ -17,7 +17,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 from cluster.admin.continuous import points
 from cluster.admin.continuous.catalog import Base, Branch, Catalog, Part, Piece, Position, Segment, parse_name
-from cluster.admin.continuous.gzip_log import GzipLog, intact_members, member, read_members
+from cluster.admin.continuous.frames import FrameLog, frame, intact_frames, read_frames
 from cluster.admin.continuous.points import Point, Record
 from cluster.admin.errors import Refused, refusing_os_errors
 from cluster.base.clock import stand_still, unix_ms
@@ -31,7 +31,7 @@ _LOCK_NAME: Final = ".follower.lock"
 _STREAMS: Final = "streams"
 _POINTS: Final = "points"
 _PARTIAL: Final = ".partial"
-_POINT_FILE: Final = re.compile(r"(\d{1,15})(?:-(\d{1,15})\.gz|\.open)")
+_POINT_FILE: Final = re.compile(r"(\d{1,15})(?:-(\d{1,15})\.zst|\.open)")
 _NO_END: Final = 1 << 62
 _CHUNK_BYTES: Final = 1 << 20
 
@@ -54,7 +54,7 @@ class PointFile(NamedTuple):
 
     @property
     def name(self) -> str:
-        return f"{self.first_ms}.open" if self.is_open else f"{self.first_ms}-{self.last_ms}.gz"
+        return f"{self.first_ms}.open" if self.is_open else f"{self.first_ms}-{self.last_ms}.zst"
 
 
 def is_archive(path: str) -> bool:
@@ -105,7 +105,7 @@ class Archive:
 
     def intact_end(self, segment: Segment) -> int:
         with _reading(self.path_of(segment)), contextlib.suppress(FileNotFoundError), self._open(segment) as file:
-            return segment.start + sum(len(data) for data, _ in intact_members(file))
+            return segment.start + sum(len(data) for data, _ in intact_frames(file))
         return segment.start  # The follower has deleted an empty one.
 
     def verify(self, part: Base | Segment) -> None:
@@ -123,7 +123,7 @@ class Archive:
         except FileNotFoundError:
             directory, prefix = os.path.dirname(path), part.name.removesuffix(".open") + "-"
             for name in MACHINE.files.listdir(directory) if part.is_open else ():
-                if name.startswith(prefix) and name.endswith(".gz"):
+                if name.startswith(prefix) and name.endswith(".zst"):
                     return MACHINE.files.open_file(os.path.join(directory, name), "rb")
             raise
 
@@ -143,7 +143,7 @@ class Archive:
         """Yield the verified bytes of a piece. Damage behind its end does not matter."""
         offset = piece.segment.start
         with _reading(self.path_of(piece.segment)), self._open(piece.segment) as file:
-            for data, _ in read_members(file):
+            for data, _ in read_frames(file):
                 if offset + len(data) > piece.start:
                     yield data[max(piece.start - offset, 0) : piece.end - offset]
                 offset += len(data)
@@ -161,7 +161,7 @@ class Archive:
 
     def _read_lines(self, point_file: PointFile) -> bytes:
         with self._open(point_file) as file:
-            return b"".join(data for data, _ in (intact_members if point_file.is_open else read_members)(file))
+            return b"".join(data for data, _ in (intact_frames if point_file.is_open else read_frames)(file))
 
 
 class WritableArchive(Archive):
@@ -191,10 +191,10 @@ class WritableArchive(Archive):
             if isinstance(part, Segment) and part.is_open:
                 with MACHINE.files.open_file(self.path_of(part), "r+b") as file:
                     end, intact_size = part.start, 0
-                    for data, size in intact_members(file):
+                    for data, size in intact_frames(file):
                         end, intact_size = end + len(data), size
                     MACHINE.files.ftruncate(file.fileno(), intact_size)
-                    MACHINE.files.fsync(file.fileno())  # A killed follower can leave members that are not synced.
+                    MACHINE.files.fsync(file.fileno())  # A killed follower can leave frames that are not synced.
                 self.close_segment(part._replace(end=end))
 
     def close_segment(self, segment: Segment) -> Segment | None:
@@ -207,12 +207,12 @@ class WritableArchive(Archive):
         return closed
 
     def close_point_file(self, point_file: PointFile) -> None:
-        """Rewrite an open file of points as a single member, which is several times smaller."""
+        """Rewrite an open file of points as a single frame, which is several times smaller."""
         lines = self._read_lines(point_file)
         with _reading(self.path_of(point_file)):
             times = [points.time_of(record) for record in points.decode(lines)]
         if times:
-            _replace(self.path_of(PointFile(min(point_file.first_ms, *times), max(times))), member(lines))
+            _replace(self.path_of(PointFile(min(point_file.first_ms, *times), max(times))), frame(lines))
         MACHINE.files.unlink(self.path_of(point_file))
 
     def write_branch(self, branch: Branch) -> None:
@@ -256,7 +256,7 @@ class PointLog:
     def __init__(self, archive: WritableArchive, period_ms: int) -> None:
         self._archive, self._period_ms = archive, period_ms
         self.directory = archive.path
-        self._log: GzipLog | None = None
+        self._log: FrameLog | None = None
         self._last_ms = self._due_ms = 0
         self._previous: Point | None = None
 
@@ -265,7 +265,7 @@ class PointLog:
         at_ms = points.time_of(record)
         if self._log is None or not self._last_ms - points.GAP_MS <= at_ms < self._due_ms:
             self.close()
-            self._log = GzipLog(self._archive.path_of(PointFile(at_ms)))
+            self._log = FrameLog(self._archive.path_of(PointFile(at_ms)))
             self._due_ms, self._previous = at_ms + self._period_ms, None
         self._last_ms = at_ms
         self._log.append(points.encode(record, self._previous))

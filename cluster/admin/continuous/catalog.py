@@ -17,7 +17,7 @@ from typing import Final, NamedTuple, TypeAlias
 _ID: Final = "([0-9a-f]{40})"
 _AT: Final = rf"{_ID}-(\d{{1,19}})"
 _BASE: Final = re.compile(rf"{_AT}-(\d{{1,15}})-(\d{{1,19}})-([0-9a-f]{{8}})\.rdb")
-_SEGMENT: Final = re.compile(rf"{_AT}(?:-(\d{{1,19}})\.gz|\.open)")
+_SEGMENT: Final = re.compile(rf"{_AT}(?:-(\d{{1,19}})\.zst|\.open)")
 _BRANCH: Final = re.compile(rf"{_AT}-{_ID}\.branch")
 
 
@@ -50,7 +50,7 @@ class Segment(NamedTuple):
 
     @property
     def name(self) -> str:
-        return f"{self.replid}-{self.start}{'.open' if self.is_open else f'-{self.end}.gz'}"
+        return f"{self.replid}-{self.start}{'.open' if self.is_open else f'-{self.end}.zst'}"
 
 
 class Branch(NamedTuple):

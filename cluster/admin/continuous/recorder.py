@@ -17,7 +17,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import Connection, call, exchange
 from cluster.admin.continuous.archive import WritableArchive
 from cluster.admin.continuous.catalog import Base, Position, Segment, is_replid
-from cluster.admin.continuous.gzip_log import GzipLog
+from cluster.admin.continuous.frames import FrameLog
 from cluster.admin.continuous.links import open_connection
 from cluster.admin.continuous.steering import Kind, Recording, Start
 from cluster.admin.continuous.unknown_commands import NameScanner
@@ -26,7 +26,7 @@ from cluster.admin.nodes.versions import is_valkey
 
 SEGMENT_BYTES: Final = 64 << 20
 SYNC_MS: Final = 1000
-_MEMBER_BYTES: Final = 1 << 20
+_FRAME_BYTES: Final = 1 << 20
 _PAUSE_S: Final = 0.02
 """The stream collects in the kernel meanwhile. Reading each write as it comes would cost both sides much CPU time."""
 _BUSY_BYTES: Final = 64 << 10
@@ -68,7 +68,7 @@ class Recorder:
         self.is_stopping = False
         self._link: Connection | None = None
         self._branches = deque(start.branches)
-        self._log: GzipLog | None = None
+        self._log: FrameLog | None = None
         self._synced = Segment("", 0, 0)
         """The open segment as far as it is on disk, or else the last one."""
         self._written_offset = self._opened_ms = 0
@@ -145,8 +145,8 @@ class Recorder:
                         self._close_segment()
                     link.send("REPLCONF", "ACK", self._synced.end if acknowledges else 0)
                     due_ms = now_ms + SYNC_MS
-                pending += (data := link.receive_available(_MEMBER_BYTES))
-                if len(pending) >= _MEMBER_BYTES:
+                pending += (data := link.receive_available(_FRAME_BYTES))
+                if len(pending) >= _FRAME_BYTES:
                     self._write(pending)
                 position = Position(self.state.position.replid, self._written_offset + len(pending))
                 self.state = Recording(self.start, position, is_syncing=False)
@@ -174,7 +174,7 @@ class Recorder:
             branch = self._branches[0] if self._branches else None
             if self._log is None:
                 segment = Segment(branch.parent if branch else self.state.position.replid, offset, offset, is_open=True)
-                self._log = GzipLog(self._archive.path_of(segment))
+                self._log = FrameLog(self._archive.path_of(segment))
                 self._synced, self._opened_ms = segment, self._context.now_ms()
             size = min(len(data), branch.offset - offset) if branch else len(data)
             self._append(self._log, data[:size])
@@ -182,7 +182,7 @@ class Recorder:
             if self._written_offset - self._synced.start >= SEGMENT_BYTES:
                 self._close_segment()
 
-    def _append(self, log: GzipLog, data: bytes) -> None:
+    def _append(self, log: FrameLog, data: bytes) -> None:
         try:
             log.append(data)
         except OSError:

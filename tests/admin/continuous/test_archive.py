@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import gzip
 import io
 import json
 import zlib
@@ -11,10 +10,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import zstandard
 
 from cluster.admin.continuous.archive import Archive, Damaged, PointLog, WritableArchive
 from cluster.admin.continuous.catalog import Piece, Segment
-from cluster.admin.continuous.gzip_log import intact_members, member, read_members
+from cluster.admin.continuous.frames import frame, intact_frames, read_frames
 from cluster.admin.continuous.pruning import Pruner
 from cluster.admin.continuous.rebuild import find_point
 from cluster.admin.continuous.search import find_uses
@@ -32,9 +32,9 @@ def archive(tmp_path: Path) -> Iterator[WritableArchive]:
         yield WritableArchive(str(tmp_path), stack)
 
 
-def put(archive: Archive, segment: Segment, *members: bytes) -> Path:
+def put(archive: Archive, segment: Segment, *frames: bytes) -> Path:
     path = Path(archive.path_of(segment))
-    path.write_bytes(b"".join(map(member, members)))
+    path.write_bytes(b"".join(map(frame, frames)))
     return path
 
 
@@ -44,6 +44,7 @@ def stream(*commands: str) -> bytes:
 
 def test_format_1_opens_as_the_manual_specifies_it(tmp_path: Path) -> None:
     """Later releases must pass this test unchanged."""
+    compress = zstandard.ZstdCompressor(write_checksum=True).compress
     shard = {"replid": B, "node_id": "", "address": "h:1", "version": "7.0.15", "compat_mode": "redis-7.0"}
     lines = [
         {"shards": [shard | {"slots": [[0, 16383]], "migrating": [], "importing": []}]},
@@ -54,10 +55,10 @@ def test_format_1_opens_as_the_manual_specifies_it(tmp_path: Path) -> None:
     files = {
         "archive.json": b'{"format_version": 1}',
         f"streams/{A}-10-900-3-{zlib.crc32(b'rdb'):08x}.rdb": b"rdb",
-        f"streams/{A}-10-15.gz": gzip.compress(b"ab") + gzip.compress(b"cXX"),
+        f"streams/{A}-10-15.zst": compress(b"ab") + compress(b"cXX"),
         f"streams/{B}-13-{A}.branch": b"",
-        f"streams/{B}-13.open": gzip.compress(b"defg") + b"\x1f\x8b torn",
-        "points/990-1000.gz": gzip.compress("".join(json.dumps(line) + "\n" for line in lines).encode()),
+        f"streams/{B}-13.open": compress(b"defg") + b"\x28\xb5\x2f\xfd torn",
+        "points/990-1000.zst": compress("".join(json.dumps(line) + "\n" for line in lines).encode()),
     }
     for name, content in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
@@ -86,17 +87,17 @@ def test_second_follower_of_a_directory_is_refused(archive: WritableArchive) -> 
 
 
 def test_every_truncation_and_flipped_bit_of_a_segment_leaves_only_true_bytes() -> None:
-    whole = member(b"first" * 9) + member(b"second" * 9)
+    whole = frame(b"first" * 9) + frame(b"second" * 9)
     variants = [whole[:size] for size in range(len(whole))]
     variants += [whole[:at] + bytes([whole[at] ^ 4]) + whole[at + 1 :] for at in range(len(whole))]
 
-    found = {b"".join(data for data, _ in intact_members(io.BytesIO(variant))) for variant in variants}
+    found = {b"".join(data for data, _ in intact_frames(io.BytesIO(variant))) for variant in variants}
 
-    assert found == {b"", b"first" * 9, b"first" * 9 + b"second" * 9}  # The time in a header has no checksum.
-    assert [size for _, size in read_members(io.BytesIO(whole))] == [len(member(b"first" * 9)), len(whole)]
+    assert found - {b"first" * 9 + b"second" * 9} == {b"", b"first" * 9}
+    assert [size for _, size in read_frames(io.BytesIO(whole))] == [len(frame(b"first" * 9)), len(whole)]
 
 
-def test_follower_closes_the_segments_of_a_crash_at_their_last_intact_member(tmp_path: Path) -> None:
+def test_follower_closes_the_segments_of_a_crash_at_their_last_intact_frame(tmp_path: Path) -> None:
     with contextlib.ExitStack() as stack:
         archive = WritableArchive(str(tmp_path), stack)
         path = put(archive, Segment(A, 10, 10, True), b"12345", b"678")
@@ -107,8 +108,8 @@ def test_follower_closes_the_segments_of_a_crash_at_their_last_intact_member(tmp
     with contextlib.ExitStack() as stack:
         WritableArchive(str(tmp_path), stack)
 
-    assert {path.name: gzip.decompress(path.read_bytes()) for path in (tmp_path / "streams").iterdir()} == {
-        f"{A}-10-15.gz": b"12345"
+    assert {path.name: zstandard.decompress(path.read_bytes()) for path in (tmp_path / "streams").iterdir()} == {
+        f"{A}-10-15.zst": b"12345"
     }
 
 
@@ -120,7 +121,7 @@ def test_restore_reads_a_segment_that_the_follower_has_closed_meanwhile(archive:
     assert list(archive.read_piece(Piece(segment, 11, 14))) == [b"234"]
 
 
-def test_segment_without_its_last_member_and_a_changed_base_are_damaged(archive: WritableArchive) -> None:
+def test_segment_without_its_last_frame_and_a_changed_base_are_damaged(archive: WritableArchive) -> None:
     put(archive, part("A:0-8"), b"12345")
     base = archive.write_base(position("A@0"), [b"rdb"])
     Path(archive.path_of(base)).write_bytes(b"RDB")

@@ -68,7 +68,7 @@ def test_time_in_a_gap_and_a_damaged_segment_are_refused_and_change_nothing(stor
         master.call("SET", "k", "v")
         last_ms = follower.await_point()
         assert follower.stop() == 0
-    (segment,) = store.glob("streams/*.gz")
+    (segment,) = store.glob("streams/*.zst")
     segment.write_bytes(segment.read_bytes()[:20] + b"x" + segment.read_bytes()[21:])
 
     errors = [follower.restore(target.address, at)["error"] for at in (first_ms - 60_000, now_ms() + 60_000, last_ms)]

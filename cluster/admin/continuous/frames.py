@@ -1,57 +1,58 @@
-"""Append-only files that consist of gzip members, which ``zcat`` reads as one.
+"""Append-only files that consist of Zstandard frames, which ``zstdcat`` reads as one.
 
-Each member has its own CRC-32. After a crash, the intact members at the beginning of a file are therefore known, and a
-file needs no second pass to be compressed or checksummed when it is closed.
+Each frame has its own checksum. After a crash, the intact frames at the beginning of a file are therefore known, and a
+file needs no second pass to be compressed or checksummed when it is closed. With zlib, compressing values that look
+random would cost several times as much as all other work of the follower.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-import zlib
 from collections.abc import Iterator
 from typing import BinaryIO, Final
+
+import zstandard
 
 from cluster.base.files.atomic_files import sync_directory, write_all
 from cluster.base.machine import MACHINE
 
-MEMBER_BYTES_MAX: Final = 256 << 20
-_GZIP: Final = 16 + zlib.MAX_WBITS
+FRAME_BYTES_MAX: Final = 256 << 20
 _READ_BYTES: Final = 64 << 10
 
 
-def member(data: bytes) -> bytes:
-    return zlib.compress(data, zlib.Z_BEST_SPEED, _GZIP)
+def frame(data: bytes) -> bytes:
+    return zstandard.ZstdCompressor(level=1, write_checksum=True).compress(data)
 
 
-def read_members(file: BinaryIO) -> Iterator[tuple[bytes, int]]:
-    """Yield the verified content of each member, with the file's size up to its end. Raises ValueError and OSError."""
-    data, size = b"", 0
+def read_frames(file: BinaryIO) -> Iterator[tuple[bytes, int]]:
+    """Yield the verified content of each frame, with the file's size up to its end. Raises ValueError and OSError."""
+    data, size, decompressor = b"", 0, zstandard.ZstdDecompressor()
     while data := data or file.read(_READ_BYTES):
-        inflater, content = zlib.decompressobj(_GZIP), bytearray()
+        decoder, content = decompressor.decompressobj(), bytearray()
         while True:
             try:
-                content += inflater.decompress(data, MEMBER_BYTES_MAX + 1 - len(content))
-            except zlib.error:
+                content += decoder.decompress(data)
+            except zstandard.ZstdError:
                 raise ValueError("its checksum or its compressed data is wrong") from None
-            if len(content) > MEMBER_BYTES_MAX:
+            if len(content) > FRAME_BYTES_MAX:
                 raise ValueError("a part of it is too large")
-            size += len(data) - len(inflater.unused_data)
-            if inflater.eof:
+            size += len(data) - len(decoder.unused_data)
+            if decoder.eof:
                 break
             if not (data := file.read(_READ_BYTES)):
                 raise ValueError("it is truncated")
-        data = inflater.unused_data
+        data = decoder.unused_data
         yield bytes(content), size
 
 
-def intact_members(file: BinaryIO) -> Iterator[tuple[bytes, int]]:
+def intact_frames(file: BinaryIO) -> Iterator[tuple[bytes, int]]:
     """Do the same for a file that may end with a torn write."""
     with contextlib.suppress(ValueError):
-        yield from read_members(file)
+        yield from read_frames(file)
 
 
-class GzipLog:
+class FrameLog:
     """A new file. All methods raise OSError, after which the file has exactly what was synced before."""
 
     def __init__(self, path: str) -> None:
@@ -60,7 +61,7 @@ class GzipLog:
         self._size = self._synced_size = 0
 
     def append(self, data: bytes) -> None:
-        compressed = member(data)
+        compressed = frame(data)
         with self._undoing_failure():
             write_all(self._descriptor, compressed)
         self._size += len(compressed)

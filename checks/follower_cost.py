@@ -1,0 +1,116 @@
+"""Measures what a continuous backup costs for a million small writes, and fails above the limits.
+
+    python -m checks.follower_cost                           Redis as master and replica
+    python -m checks.follower_cost --kind ours --writes 10000000
+
+A master with a replica gets the same writes twice, without and with a follower. Each is a SET of one of 100,000 keys to
+64 random hexadecimal digits, in pipelines of 100. Times are CPU seconds, user and system.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import random
+import resource
+import socket
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from cluster.admin.continuous.archive import Archive
+from cluster.admin.continuous.rebuild import find_point, replay_input
+from cluster.admin.continuous.replay import Replayer
+from cluster.base.native.kernel import bulk_array
+from tests.support.followers import Follower
+from tests.support.replication import follow, in_sync
+from tests.support.servers import Server, make_server
+
+FOLLOWER_S_MAX: Final = 1.5
+FOLLOWER_MB_MAX: Final = 60
+REPLAY_S_MAX: Final = 3.5
+REPLICA_SHARE_MAX: Final = 0.15
+_KEYS: Final = 100_000
+_PIPELINE: Final = 100
+
+
+def _cpu_s(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def _peak_mb(pid: int) -> float:
+    return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
+
+
+def _replica_s_for_writes(master: Server, replica: Server, pipelines: Sequence[bytes], count: int) -> float:
+    before_s = _cpu_s(replica.pid)
+    with socket.create_connection(("127.0.0.1", master.port)) as sock, sock.makefile("rb") as replies:
+        for number in range(count // _PIPELINE):
+            sock.sendall(pipelines[number % len(pipelines)])
+            assert replies.read(5 * _PIPELINE) == b"+OK\r\n" * _PIPELINE
+    in_sync(master, replica)
+    return _cpu_s(replica.pid) - before_s
+
+
+def _replay_s(directory: Path) -> float:
+    """Replay the last point, and return the time of this process and of the temporary server."""
+
+    def used_s() -> float:
+        return sum(sum(resource.getrusage(who)[:2]) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
+
+    before_s, archive = used_s(), Archive(str(directory))
+    point = find_point(archive, catalog := archive.read_catalog(), None)
+    route = catalog.route(point.positions[0])
+    assert route is not None
+    with contextlib.closing(Replayer(str(directory.parent))) as replayer:
+        data = replay_input(archive, route, lambda _size: None)
+        replayer.replay(data, point.shards[0].compat_mode, str(directory.with_name("replayed.rdb")))
+    return used_s() - before_s
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--writes", type=int, default=1_000_000)
+    parser.add_argument("--kind", default="real", choices=("ours", "real", "valkey-9.1"))
+    options, rng = parser.parse_args(argv), random.Random(0)
+    writes = [bulk_array([b"SET", b"key:%012d" % key, rng.randbytes(32).hex().encode()]) for key in range(_KEYS)]
+    rng.shuffle(writes)
+    pipelines = [b"".join(writes[start : start + _PIPELINE]) for start in range(0, _KEYS, _PIPELINE)]
+    directives = {"repl_diskless_sync_delay": 0, "save": "", "client_output_buffer_limit": "replica 0 0 0"}
+    with contextlib.ExitStack() as stack:
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "continuous"
+        master, replica = (stack.enter_context(make_server(options.kind, **directives)) for _ in range(2))
+        follow(replica, master)
+        in_sync(master, replica)
+        alone_s = _replica_s_for_writes(master, replica, pipelines, min(options.writes, 1_000_000))
+        alone_s *= max(options.writes / 1_000_000, 1)
+        master.call("FLUSHALL")
+        in_sync(master, replica)
+        with Follower(master.address, directory) as follower:
+            follower.await_point()
+            start_s = _cpu_s(follower.process.pid)
+            followed_s = _replica_s_for_writes(master, replica, pipelines, options.writes)
+            follower.await_point()
+            follower_s, follower_mb = _cpu_s(follower.process.pid) - start_s, _peak_mb(follower.process.pid)
+            assert follower.stop() == 0
+        stored_mb = sum(path.stat().st_size for path in directory.glob("streams/*")) / 1e6
+        print(f"Follower: {follower_s:.2f} s after {start_s:.2f} s for its start, {follower_mb:.0f} MB")
+        print(f"Replica: {followed_s:.2f} s, and {alone_s:.2f} s without a follower")
+        print(f"Stored: {stored_mb:.0f} MB of {len(writes[0]) * options.writes / 1e6:.0f} MB", flush=True)
+        replay_s = _replay_s(directory)
+    print(f"Replay: {replay_s:.2f} s")
+    millions = max(options.writes / 1_000_000, 1)
+    return int(
+        follower_s > FOLLOWER_S_MAX * millions
+        or follower_mb > FOLLOWER_MB_MAX
+        or replay_s > REPLAY_S_MAX * millions
+        or followed_s > alone_s * (1 + REPLICA_SHARE_MAX)
+    )
+
+
+if __name__ == "__main__":
+    sys.exit(main())
