@@ -19,7 +19,7 @@ import sys
 import tempfile
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from cluster.admin.continuous.archive import Archive
 from cluster.admin.continuous.rebuild import find_point, replay_input
@@ -80,7 +80,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     writes = [bulk_array([b"SET", b"key:%012d" % key, rng.randbytes(32).hex().encode()]) for key in range(_KEYS)]
     rng.shuffle(writes)
     pipelines = [b"".join(writes[start : start + _PIPELINE]) for start in range(0, _KEYS, _PIPELINE)]
-    directives = {"repl_diskless_sync_delay": 0, "save": "", "client_output_buffer_limit": "replica 0 0 0"}
+    directives: dict[str, Any] = {"repl_diskless_sync_delay": 0, "client_output_buffer_limit": "replica 0 0 0"}
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "continuous"
         master, replica = (stack.enter_context(make_server(options.kind, **directives)) for _ in range(2))

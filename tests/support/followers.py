@@ -62,20 +62,17 @@ class Follower:
         """Wait for a usable point that has all writes up to now, and return its time."""
         asked_ms = now_ms()
 
-        def newer_point() -> int | None:
-            assert self.process.poll() is None, "the follower has ended"
+        def newer_point() -> int:
+            if self.process.poll() is not None:
+                raise RuntimeError(f"the follower has ended: {self.output()[-1000:]}")
             try:
                 archive = Archive(str(self.directory))
                 point = find_point(archive, archive.read_catalog(), None)
             except Refused:
-                return None
-            return point.ended_ms if point.began_ms > asked_ms else None
+                return 0
+            return point.ended_ms if point.began_ms > asked_ms else 0
 
-        def paced() -> int | None:
-            time.sleep(0.1)  # Each look reads the open segments.
-            return newer_point()
-
-        return eventually(paced, timeout=90)
+        return eventually(newer_point, timeout=90, interval=0.2)
 
     def restore(self, address: str, at_ms: int, *options: str) -> dict[str, Any]:
         """Run ``restore --at``, and return its JSON document."""

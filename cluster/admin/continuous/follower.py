@@ -289,7 +289,8 @@ class Follower:
 
     def _recorder_has_ended(self, recorder: Recorder, failure: Exception | None) -> None:
         source = recorder.start.source
-        if isinstance(failure, OSError) or (failure and not recorder.has_stream):
+        is_brief = self._context.now_ms() - recorder.started_ms < _RETRY_MS
+        if isinstance(failure, OSError) or (failure and (is_brief or not recorder.has_stream)):
             self._steering.note_failure(source.replid, self._context.now_ms())
         if isinstance(failure, OSError):
             self._disk_has_failed(failure)

@@ -1,7 +1,7 @@
 """Copies one replication stream into segments, or takes one base, in a thread of its own.
 
 A recorder lives as long as its connection. It announces no port, so no server takes it for a replica that could be
-promoted. It reports through a queue, and shares nothing else with the follower but two fields.
+promoted. It reports through a queue, and shares only its public fields with the follower.
 
 Times are monotonic milliseconds.
 """
@@ -64,6 +64,7 @@ class Recorder:
         self.start = start
         self.state = Recording(start, Position(start.source.replid, start.offset), start.kind is not Kind.CONTINUE)
         self.scanner: NameScanner | None = None
+        self.started_ms = context.now_ms()
         self.has_stream = False
         self.is_stopping = False
         self._link: Connection | None = None

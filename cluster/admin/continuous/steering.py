@@ -23,6 +23,8 @@ from cluster.admin.nodes.versions import hashslot_release
 
 STALL_MS: Final = 3000
 """A replica or a recorder that is behind, and has not advanced for this long, has stalled."""
+SYNC_SILENCE_MS: Final = 15_000
+"""A base is given up if its node does not answer for this long. The fork itself can stall a large node."""
 STREAM_BYTES_PER_BASE: Final = 1 << 30
 RESERVE_BYTES: Final = 1 << 20
 """The free space below which nothing is started."""
@@ -149,7 +151,7 @@ class Steering:
             self._forks.pop(replid, None)
 
     def note_failure(self, replid: str, now_ms: int) -> None:
-        """Note that a recorder has ended before it has received the stream."""
+        """Note that a recorder has failed at once, or at the disk."""
         self._failed_ms[replid] = now_ms
 
     def decide(self, situation: Situation) -> Orders:
@@ -181,10 +183,14 @@ class Steering:
         return orders
 
     def _has_stalled(self, key: Hashable, offset: int, goal: int, now_ms: int, seen: set[Hashable]) -> bool:
+        return now_ms - self._progress_ms(key, offset, goal, now_ms, seen) >= STALL_MS
+
+    def _progress_ms(self, key: Hashable, offset: int, goal: int, now_ms: int, seen: set[Hashable]) -> int:
+        """Return the last time at which an offset has advanced or has been at its goal."""
         seen.add(key)
         if offset >= goal or key not in self._progress or self._progress[key][0] != offset:
             self._progress[key] = offset, now_ms
-        return now_ms - self._progress[key][1] >= STALL_MS
+        return self._progress[key][1]
 
     def _is_working(self, node: Node, master: Node, now_ms: int, seen: set[Hashable]) -> bool:
         """Return whether a node is a replica with all data of a master. A partition leaves its link up for a minute."""
@@ -199,11 +205,10 @@ class Steering:
     ) -> bool:
         address = one.start.source.address
         source = next((node for node in situation.nodes if node.address == address), None)
-        if source is None:
-            return True
         if one.is_syncing:  # Leaving would waste the fork.
-            return False
-        if one.position.replid != master.replid:
+            answered_ms = self._progress_ms((address, "sync"), 0, int(source is None), situation.now_ms, seen)
+            return situation.now_ms - answered_ms >= SYNC_SILENCE_MS
+        if source is None or one.position.replid != master.replid:
             return True
         if self._has_stalled((address, one.start.offset), one.position.offset, source.offset, situation.now_ms, seen):
             return True
@@ -248,7 +253,7 @@ class Steering:
         stream_bytes = one.position.offset - base.offset
         is_old = stream_bytes > 0 and situation.unix_ms - base.unix_ms >= self._base_period_ms
         is_long = stream_bytes > max(STREAM_BYTES_PER_BASE, base.size)
-        if (is_old or is_long) and situation.has_point and self._may_fork(source, situation, orders):
+        if (is_old or is_long) and situation.has_point and self._may_fork(source, situation, orders, base.size):
             orders.starts.append(Start(source, Kind.BASE))
 
     def _base_of(self, position: Position) -> Base | None:
@@ -258,9 +263,9 @@ class Steering:
             position = Position(branch.parent, min(position.offset, branch.offset))
         return base
 
-    def _may_fork(self, source: Node, situation: Situation, orders: Orders) -> bool:
+    def _may_fork(self, source: Node, situation: Situation, orders: Orders, last_size: int = 0) -> bool:
         """Return whether to request a base now. Without these two checks, a full disk causes a fork each second."""
-        needed = RESERVE_BYTES + source.number("used_memory_dataset") // _SNAPSHOT_SHARE
+        needed = RESERVE_BYTES + max(last_size, source.number("used_memory_dataset") // _SNAPSHOT_SHARE)
         if situation.free_bytes < needed:
             sizes = f"A base of {source.address} needs at least {short_bytes(needed >> 20 << 20)}"
             orders.obstacles.append(Obstacle(f"The disk is full. {sizes}, and is taken when it has space."))

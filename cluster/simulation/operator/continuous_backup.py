@@ -164,7 +164,10 @@ class Following:
                 self._reader.process.wait_for(cast(SimulatedSocket, listener).end, READ, _PATIENCE_MS)
                 play_master(listener, b"secret", replay_input(archive, route, lambda _size: None), lambda: True)
 
-        self._world.scheduler.after(5, lambda: server.try_command("REPLICAOF", self._reader.ip, PORT))
+        def connect() -> None:
+            server.try_command("REPLICAOF", self._reader.ip, PORT)
+
+        self._world.scheduler.after(5, connect)
         self._read(serve)
         content = {item: item.value_on(server) for item in self._world.clients.items}
         server.kill()

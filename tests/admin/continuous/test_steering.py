@@ -7,6 +7,7 @@ import pytest
 from cluster.admin.address import Address
 from cluster.admin.continuous.steering import (
     STALL_MS,
+    SYNC_SILENCE_MS,
     Kind,
     Node,
     Orders,
@@ -161,6 +162,14 @@ def test_stalled_source_is_left_although_its_link_is_up(replica_at: str, recorde
     later = situation([node("m", "A@90"), node("r", replica_at)], reading(R, recorded), now_ms=STALL_MS)
 
     assert text_of(steering.decide(later)) == orders
+
+
+def test_base_outlasts_a_short_silence_of_its_node() -> None:
+    steering, given = Steering(catalog(""), DAY_MS), situation([M], reading(R, "A@50", is_syncing=True))
+
+    orders = [steering.decide(given._replace(now_ms=now_ms)) for now_ms in (0, STALL_MS, SYNC_SILENCE_MS)]
+
+    assert list(map(text_of, orders)) == ["", "", "stop r"]
 
 
 @pytest.mark.parametrize("files", ["", HAVE], ids=["requested", "in place of a partial sync"])
