@@ -43,11 +43,12 @@ def test_a_digest_guards_a_counter(client: HarnessClient) -> None:
 
 
 @pytest.mark.slow
-def test_only_a_file_or_a_master_may_trim_slots(tmp_path: Path) -> None:
+@pytest.mark.parametrize("in_cluster", [True, False])
+def test_only_a_file_or_a_master_may_trim_slots(tmp_path: Path, in_cluster: bool) -> None:
     trim = (b"TRIMSLOTS", b"RANGES", b"2", b"0", b"9", b"3299", b"3300")
     writes = [encode(b"SET", key, b"1") for key in (b"b", b"f")]  # In the slots 3300 and 3168.
     (tmp_path / "appendonly.aof").write_bytes(b"".join((*writes, encode(*trim))))
 
-    with OurNode(cluster=True, appendonly="yes", dir=str(tmp_path)) as node, node.raw() as client:
+    with OurNode(cluster=in_cluster, appendonly="yes", dir=str(tmp_path)) as node, node.raw() as client:
         assert client.call("KEYS", "*") == [b"f"]
         assert str(client.ask(*trim)).startswith("ERR unknown command")

@@ -174,6 +174,7 @@ class Follower:
         point = point._replace(users=self._users)
         if self._journal.append(point):
             self._pending.append(point)
+            self._confirm_points()
 
     def _read_users(self, point: Point) -> None:
         links = {str(link.address): link for link in self._survey.links.connected()}

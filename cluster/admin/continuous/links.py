@@ -26,6 +26,7 @@ class _Peer:
         self.link: Connection | None = None
         self.failure: AdminError | None = None
         self.is_connecting = False
+        self.was_asked = False
         self.is_wanted = True
         self.due_ms = 0
 
@@ -67,8 +68,8 @@ class Links:
 
     @property
     def is_connecting(self) -> bool:
-        """Whether the first attempt to connect to a node is still open."""
-        return any(peer.link is None and peer.failure is None for peer in self._peers.values())
+        """Whether a node has neither been asked nor failed, so that nothing is known about it yet."""
+        return any(not peer.was_asked and peer.failure is None for peer in self._peers.values())
 
     def link(self, address: Address) -> Connection | None:
         return self._peers[address].link if address in self._peers else None
@@ -89,6 +90,7 @@ class Links:
         """Send the commands to all connected nodes at once, and return the replies of those that answer in time."""
         asked, replies = [], {}
         for link in filter(None, map(self.link, addresses)):
+            self._peers[link.address].was_asked = True
             try:
                 link.send_all(commands)
                 asked.append(link)

@@ -292,30 +292,32 @@ def cluster_flushslot(client: Session, argv: list[bytes]) -> bytes:
         raise CommandError(errors.SYNTAX)
     refuse_during_migration(client, [(slot, slot)])
     lazily = modes == [b"async"] if modes else client.server.settings.lazyfree_lazy_user_flush
-    _delete_keys(client, slot, lazily)
+    _delete_keys(client, {slot}, lazily)
     return OK
 
 
 @command("trimslots", metadata=Metadata(-5, "write", "keyspace dangerous"))
 def trimslots(client: Session, argv: list[bytes]) -> bytes:
     """Handle TRIMSLOTS RANGES <count> <first> <last> …, which a Redis 8.8 master sends after a slot migration."""
-    cluster_state(client)
     if argv[1].upper() != b"RANGES" or 2 * parse_integer(argv[2]) != len(argv) - 3:
         raise CommandError(errors.SYNTAX)
     bounds = [parse_slot(word) for word in argv[3:]]
     client.server.replication.note_command_of_redis_8_8(client)
-    for first, last in zip(bounds[::2], bounds[1::2], strict=True):
-        for slot in range(first, last + 1):
-            _delete_keys(client, slot, lazily=True)
+    slots = {slot for first, last in zip(bounds[::2], bounds[1::2], strict=True) for slot in range(first, last + 1)}
+    _delete_keys(client, slots, lazily=True)
     return OK
 
 
-def _delete_keys(client: Session, slot: int, lazily: bool) -> None:
-    """Delete the keys of a slot in all databases, and propagate UNLINK instead of the request."""
+def _delete_keys(client: Session, slots: set[int], lazily: bool) -> None:
+    """Delete the keys of some slots in all databases, and propagate UNLINK instead of the request."""
     keyspace = client.server.keyspace
     keyspace.begin_write()
     for database in keyspace.databases:
-        for key in database.slot_keys(slot):
+        if client.server.cluster is None:  # The replay of a continuous backup, which has no index of the slots.
+            keys = [key for key, _ in database.items() if key_slot(key) in slots]
+        else:
+            keys = [key for slot in sorted(slots) for key in database.slot_keys(slot)]
+        for key in keys:
             keyspace.propagate(database.index, [b"UNLINK", key])
             database.delete(key, lazily=lazily)
             database.notify("g", b"del", key)

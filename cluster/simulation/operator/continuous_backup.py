@@ -7,7 +7,6 @@ a simulated server in the place of the temporary process.
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Callable
 from typing import Final, TypeVar, cast
 
@@ -158,7 +157,7 @@ class Following:
             archive = Archive(DIRECTORY)
             route = archive.read_catalog().route(position)
             assert route is not None, "a usable point has no route"
-            with MACHINE.network.socket(socket.AF_INET) as listener:
+            with MACHINE.network.socket(SimulatedSocket.family) as listener:
                 listener.bind((self._reader.ip, PORT))
                 listener.listen(1)
                 self._reader.process.wait_for(cast(SimulatedSocket, listener).end, READ, _PATIENCE_MS)
