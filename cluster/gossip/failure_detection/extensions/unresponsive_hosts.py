@@ -123,8 +123,8 @@ def _review_own_shard(ctx: Context, voters: Sequence[Node], elapsed_ms: int) -> 
     state, master = ctx.state, ctx.state.myself.master
     if master is not None and not master.is_fail and master.unconfirmed_ms > timeout_ms(ctx) + AGREEMENT_MS:
         crashes.withdraw_report(ctx, master)
-    if not voters or not state.myself.replicas:
-        return
+    if not voters:
+        return  # A master that knows no replica stops too, because one that it has forgotten can be elected.
     if is_long(ctx, elapsed_ms):
         ctx.todo(Todo.ANNOUNCE)  # This machine may have been frozen. If it has a successor, the answers name that.
     if state.health is ClusterHealth.OK and sum(node.is_unreachable for node in voters) >= state.quorum:

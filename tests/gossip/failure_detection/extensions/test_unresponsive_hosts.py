@@ -9,8 +9,8 @@ from cluster.gossip.state import Todo
 from tests.support.rule_harness import RuleHarness
 
 
-@pytest.mark.parametrize(("elapsed_ms", "replicas", "asks"), [(100, "rs", False), (600, "rs", True), (600, "", False)])
-def test_master_with_replicas_broadcasts_a_pong_after_it_was_stalled_for_cluster_silence_timeout(
+@pytest.mark.parametrize(("elapsed_ms", "replicas", "asks"), [(100, "rs", False), (600, "rs", True), (600, "", True)])
+def test_master_broadcasts_a_pong_after_it_was_stalled_for_cluster_silence_timeout(
     elapsed_ms: int, replicas: str, asks: bool
 ) -> None:
     bench = RuleHarness(slots=[0])
