@@ -142,6 +142,14 @@ def test_await_recovery_does_not_wait_without_a_majority_or_a_copy(steps: str) -
     assert world.now_ms == begin_ms
 
 
+def test_recovery_is_not_promised_for_a_slot_that_an_operator_has_unassigned() -> None:
+    world = World(1)
+    perform(world, "cluster 1 1; wait 100; send node0 CLUSTER DELSLOTS slot0; wait 100")
+
+    assert world.owner_of(0) is None
+    assert not world.checker.promises.outages
+
+
 def test_a_replica_that_never_stands_for_election_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("cluster.failover.election._has_reason", lambda *_: False)
 
@@ -156,6 +164,15 @@ def test_a_master_refills_after_a_power_cut_that_follows_its_first_snapshot() ->
 def test_a_master_refills_after_a_failed_write_of_its_file_record() -> None:
     failure = "fail-call node0 write error 1; send node0 SAVE; burst 300 20; wait 300; writes off; wait 20"
     assert lost(f"cluster 2; clients log; wait 100; {failure}; kill node0; start node0; wait 1500") == set()
+
+
+def test_a_shutdown_that_does_not_wait_for_a_healthy_replica_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = "servers 2; clients log; wait 1100; slow-down 60; burst 600 3; wait 100; stop node0 SAVE"
+    lost(steps)
+    monkeypatch.setattr("cluster.node.process.shutdown.Stopping._replicas_are_in_sync", lambda _self: True)
+
+    with pytest.raises(AssertionError, match="node0 has shut down before node1 had its last write"):
+        lost(steps)
 
 
 def test_a_write_may_wait_only_for_the_periodic_fsync(monkeypatch: pytest.MonkeyPatch) -> None:

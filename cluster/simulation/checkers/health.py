@@ -88,13 +88,19 @@ class Health(Rule):
         A cluster that requires full coverage serves nothing while one of its shards cannot recover.
         """
         world, found = self.world, dict[int, list[Node]]()
+        able = [machine for machine in self._healthy if not self._has_lost_its_place(machine)]
         for slot, (master, _) in world.checker.owners.of.items():
             if not self._note_service(slot, master):
-                copies = [node for node in world.shard_of(master) if node in self._healthy]
-                found[slot] = copies if _is_majority(self._healthy, self._voters(master)) else []
+                copies = [node for node in world.shard_of(master) if node in able]
+                found[slot] = copies if _is_majority(able, self._voters(master)) else []
         is_doomed = any(not any(self.is_current_copy(node, slot) for node in found[slot]) for slot in found)
         needs_all = any(node.in_cluster and node.settings.cluster_require_full_coverage for node in self._healthy)
         return {} if is_doomed and needs_all else found
+
+    def _has_lost_its_place(self, node: Node) -> bool:
+        """Return whether a cluster node has started with an empty disk, and has no role in a shard yet."""
+        is_new = node in self.world.checker.operator_acts.erased and node.in_cluster
+        return is_new and not (node.state.myself.slot_count or node.replication.state.link_up)
 
     def is_current_copy(self, node: Node, slot: int) -> bool:
         """Return whether a node is the slot's master, a member of its durable shard, or was in sync to the end."""

@@ -54,6 +54,8 @@ class Migrations(Rule):
     def _init_state(self) -> None:
         self.grants: dict[int, Grant] = {}
         self.grant_count = 0
+        self.targets: dict[int, Node] = {}
+        """The last node that has begun to import each slot, since the world was last at rest."""
         self._arrivals: dict[str, ImportAttempt] = {}
         """The attempts whose targets still run, by name."""
         self._seen: set[tuple[str, object]] = set()
@@ -83,6 +85,7 @@ class Migrations(Rule):
         name = job.entry.name
         if job.entry.phase in (Phase.IMPORTING, Phase.COMPLETE) and self._is_new(name, Phase.IMPORTING):
             self._arrivals[name] = ImportAttempt(target, _libraries_of(target), self.world.shard_of(target))
+            self.targets |= {slot: target for slot in self.world.slots if job.entry.slots >> slot & 1}
         if (arrival := self._arrivals.get(name)) and arrival.target is target:
             arrival.replicas = [node for node in arrival.replicas if _works_for(node, target)]
         if job.state is imports.State.CLAIMED and self._is_new(name, target):
@@ -105,6 +108,7 @@ class Migrations(Rule):
 
     def at_rest(self) -> None:
         self.grants.clear()
+        self.targets.clear()
         self._arrivals.clear()
         for node in self.world.present:
             if node.in_cluster and node.master not in self.world.away:

@@ -16,6 +16,7 @@ _FORCES: Final = re.compile(r"CLUSTER FAILOVER (FORCE|TAKEOVER)|(REPLICAOF|SLAVE
 _FORCES_ANY: Final = re.compile(r"SENTINEL FAILOVER \S+$|^FAILOVER .*FORCE")
 """The commands that force the promotion of a node other than their receiver."""
 _GIVES_UP_DURABILITY: Final = re.compile(r"CLUSTER FAILOVER TAKEOVER|DURABLE-WRITES NO")
+_RECONFIGURES: Final = re.compile(r"CLUSTER (DELSLOTS|FLUSHSLOTS|RESET|FORGET|FAILOVER TAKEOVER)|SET DURABLE-WRITES")
 _LENGTHS: Final = re.compile(rb"(?:\r\n|^)(?:[*$]\d+\r\n)*")
 _COMMAND_BYTES_MAX: Final = 512
 
@@ -33,9 +34,12 @@ class OperatorActs(Rule):
         self.taken_over: set[Node] = set()
         """The nodes that have got CLUSTER FAILOVER TAKEOVER. Both sides of a partition can have a majority then."""
         self.gave_up_durability: set[Node] = set()
+        self.has_reconfigured = False
 
     def requested(self, node: Node, command: str) -> None:
         command = command.upper()
+        if _RECONFIGURES.search(command) and self.world.checker.health.served_ms:  # Not the commands of the setup.
+            self.has_reconfigured = True
         if _FORCES.search(command):
             self.forced.add(node)
         if _FORCES_ANY.search(command):
@@ -71,6 +75,7 @@ class OperatorActs(Rule):
             self.restored.discard(node)
 
     def at_rest(self) -> None:
+        self.has_reconfigured = False
         changes = self.restored, self.changed_files, self.erased
         for nodes in (self.forced, self.taken_over, self.gave_up_durability, *changes):
             nodes.intersection_update(self.world.away)

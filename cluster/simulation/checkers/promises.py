@@ -85,6 +85,13 @@ def _is_split_brain(case: Breach) -> bool:
     return replaces_holder or not owners.is_master_of(case.slot, case.node)
 
 
+def _is_interrupted_migration(case: Breach) -> bool:
+    checker = case.checker
+    is_target = checker.migrations.targets.get(case.slot) in case.shard
+    is_unfinished = is_target and not checker.owners.is_in_shard(case.slot, case.node)
+    return checker.health.has_seen_fault and (is_unfinished or case.slot in checker.owners.importers)
+
+
 def _has_lost_most_disks(case: Breach) -> bool:
     return 2 * len(case.checker.operator_acts.changed_files.intersection(case.shard)) > len(case.shard)
 
@@ -123,10 +130,11 @@ WAIVERS: Final = {
         "those writes.",
         _is_split_brain,
     ),
-    "key-by-key migration": Waiver(
+    "interrupted migration": Waiver(
         Promise.BEST_COPY | Promise.NO_SILENT_LOSS,
-        "As in Redis, a failure during a key-by-key migration can leave a key at both masters, or at neither.",
-        lambda case: case.slot in case.checker.owners.importers and case.checker.health.has_seen_fault,
+        "After a failure, the target of a migration discards an unfinished import, and a key-by-key migration can "
+        "leave a key at both masters or at neither, as in Redis.",
+        _is_interrupted_migration,
     ),
     "no files": Waiver(
         Promise.NO_SILENT_LOSS,
@@ -152,6 +160,12 @@ WAIVERS: Final = {
         Promise.RECOVERY,
         "A replica need not take over if it was not in sync when its master failed, or has restarted since.",
         lambda case: not case.checker.health.is_current_copy(case.node, case.slot),
+    ),
+    "reconfiguration": Waiver(
+        Promise.RECOVERY,
+        "An outage can need an operator after one has removed slots or nodes, taken a shard over, or switched "
+        "`durable-writes`.",
+        lambda case: case.checker.operator_acts.has_reconfigured,
     ),
 }
 
@@ -257,6 +271,8 @@ class Promises(Rule):
 
     def demands_all_writes(self, slot: int, former: Node, successor: Node) -> bool:
         """Return whether a new master must have all that the former one holds. That includes deletions."""
+        if slot in self._served[successor]:
+            return False  # Both have served, so each has its own branch of the history.
         is_near = former in self._within_reach(successor, slot)
         return is_near and self._waiver_of(Promise.BEST_COPY, slot, successor, former) is None
 
