@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 from cluster.node.cron import Cron
 from cluster.node.persistence.aof_loading import load_slices
+from cluster.store.persistence.added_types import ADDED_TYPES
 from cluster.store.persistence.aof_manifest import Manifest
 from tests.support.fake_clock import FakeClock
 from tests.support.global_state import reset_reclaimer
@@ -63,6 +64,8 @@ class Master(Node):
         self.server.replication.feed.create_backlog()
         self.server.conditions.refresh()
         self._replica = self.connect()
+        capabilities = [b"eof", b"psync2", b"any-family", *(kind.capability for kind in ADDED_TYPES)]
+        self._replica.ask("REPLCONF", "listening-port", 0, *(word for each in capabilities for word in ("capa", each)))
         assert self._replica.ask("PSYNC", self.server.replication.state.replid, 1).startswith(b"+CONTINUE")
         self.stream = b""
         self.client = self.connect()
