@@ -84,6 +84,8 @@ class KnownReplicas:
         if client.replica is not None and server.cluster is None and server.replication.is_monitored():
             if not settings.masterauth or client.user.name == encode_text(settings.masteruser or "default"):
                 return True
+        if server.cluster is not None:  # REPLICAOF is refused there, so the permission for it proves nothing.
+            return client.user.may_run(b"cluster|meet")
         return client.user.may_run(b"replicaof") and b"replicaof" in server.commands.by_name
 
     def _has_requirepass(self, client: Session) -> bool:
