@@ -32,6 +32,11 @@ class Dice(Random):
     def has_aof(self) -> bool:
         return self.files.startswith("aof")
 
+    def prefer_cache(self, share: float) -> None:
+        """Leave out all persistence in this share of the seeds that do not keep its default."""
+        if self.files != DEFAULT_FILES and self.random() < share:
+            self.files = "no-files"
+
     def one(self, *texts: str) -> str:
         return self.choice(texts)
 

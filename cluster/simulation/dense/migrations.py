@@ -9,6 +9,7 @@ from cluster.simulation.dense.dice import CRASH, WRITES, Dice
 from cluster.simulation.tables.operations import USUAL_STATES
 
 _NAMES: Final = "name source|target =m; name replica-of-m =r"
+_IN_THE_SWITCH: Final = "import:requested|export:recording-grant|export:granted"
 _FAULTS: Final = (
     f"{CRASH} m; wait 0|0|200; start m",
     f"{CRASH} m r; start m|r",
@@ -50,11 +51,12 @@ def atomic_migrations(dice: Dice) -> Iterator[str]:
 
 def _stale_import(dice: Dice) -> Iterator[str]:
     """Let a replica take over with files from the middle of an import, some of whose slots have moved on since."""
-    yield f"migrate node0|node1 every-slot; until-move {USUAL_STATES} 500; name source =s; name target =m"
-    yield f"name replica-of-m =r; wait 0..5; send r SAVE; {CRASH} r; until-move end 3000; {WRITES}"
+    yield f"migrate node0|node1 every-slot; until-move {dice.one(USUAL_STATES, *(_IN_THE_SWITCH,) * 3)} 500"
+    yield "name source =s; name target =m"
+    yield f"name replica-of-m =r; wait 0|0..5; send r SAVE; {CRASH} r; until-move end 3000; {WRITES}"
     yield "migrate s slot0|slot1|slot2|slot3; until-move end 3000"
-    yield dice.maybe(0.7, "send m CLIENT PAUSE 1000")
-    yield "start r; until r ready; wait 0|300; kill m; send r CLUSTER FAILOVER TAKEOVER; burst 1500 200; wait 1500"
+    yield dice.maybe(0.8, "send m CLIENT PAUSE 1000")
+    yield "start r; until r ready; wait 0|300|300; kill m; send r CLUSTER FAILOVER TAKEOVER; burst 1500 200; wait 1500"
 
 
 def key_migrations(dice: Dice) -> Iterator[str]:

@@ -7,7 +7,7 @@ from typing import Final
 
 from cluster.simulation.dense.dice import CRASH, WRITES, Dice
 
-_SHAPES: Final = ("cluster 2 1 1", "cluster 2 1 1", "cluster 2 1", "cluster 3:yes", "form 3 2")
+_SHAPES: Final = (*("cluster 2 1 1",) * 4, "cluster 2 1", "cluster 3:yes", "form 3 2")
 _FAULTS: Final = (
     f"{CRASH}|stop x; wait 0|300|1500; start x",
     "crash-later x 0..20 power|process; wait 300; start x",
@@ -15,15 +15,16 @@ _FAULTS: Final = (
     "cut x any-node both|outbound|inbound; wait 100..1500",
     "reset-links x bus|every",
     f"break-disk x; wait 0..1000; {CRASH} x; repair-disk x; start x",
-    "slow-down 40; wait 0..1200; end-proxy x; wait 0|100; remove-address x; burst 2000 300; wait 2000",
+    *("slow-down 40; until x handshake; wait 0..40; end-proxy x; remove-address x; burst 2000 400; wait 2000",) * 3,
 )
 
 
 def passwords(dice: Dice) -> Iterator[str]:
-    yield f"{dice.settings()}; edit-password; set cluster-node-timeout 1000|2000"
+    dice.prefer_cache(0.5)  # Only a cache is replaced early after the end of its proxy.
+    yield f"{dice.settings()}; edit-password; set cluster-node-timeout 1000|3000|3000"
     yield f"{dice.one(*_SHAPES)}; clients log; call-operator"
     for _ in range(2):
-        yield f"name master0|any-node =x; {WRITES}"
+        yield f"name master0|master0|any-node =x; {WRITES}"
         yield dice.one(*("meanwhile rotate-password nodes",) * 5, "edit-password; meanwhile update nodes")
         yield f"wait 0..100|0..1200; {dice.one(*_FAULTS)}"
         yield "repair-network; repair-disk nodes; thaw nodes; start nodes; heal"

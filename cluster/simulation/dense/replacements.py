@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.simulation.dense.dice import CRASH, WRITES, Dice
-from cluster.simulation.tables.setups import DEFAULT_FILES
 
 _SECOND_FAULTS: Final = (
     "cut first|second any-node",
@@ -19,12 +18,11 @@ _SECOND_FAULTS: Final = (
 
 
 def replacements(dice: Dice) -> Iterator[str]:
-    is_durable = dice.random() < 0.25
-    if not is_durable and dice.files != DEFAULT_FILES and dice.random() < 0.7:
-        dice.files = "no-files"  # A shard with persistence waits for its operator after the loss of all disks.
+    is_durable = dice.random() < 0.35
+    dice.prefer_cache(0 if is_durable else 0.7)  # Any other shard waits for its operator after the loss of all disks.
     rounds = [_one_disk, _switch] if is_durable else [_one_disk] + [_whole_shard] * 3 * (dice.files == "no-files")
     yield dice.settings()
-    yield dice.maybe(0.3, "hide-callers")
+    yield dice.maybe(0.6 if is_durable else 0.2, "hide-callers")
     yield dice.maybe(0.15, "share")
     yield "form 3 2" if is_durable else "form 6 1"
     yield "clients log; call-operator"
@@ -47,7 +45,7 @@ def _whole_shard(dice: Dice) -> Iterator[str]:
     for _ in range(dice.choice((1, 1, 1, 2))):
         yield "kill m r; erase m r; wait 0|300; start first"
         yield dice.maybe(0.8, *_SECOND_FAULTS)
-        yield "wait 0..400|0..1500; start second; burst 1500 300; wait 0..1500"
+        yield "wait 0..400|0..1500; start second; burst 1000 400; wait 0..400|0..1000"
 
 
 def _switch(_dice: Dice) -> Iterator[str]:
