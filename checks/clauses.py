@@ -62,7 +62,7 @@ def _run(names: list[str], first_seed: int, limit_s: float) -> None:
 def _report(tally: Tally, paths: dict[str, list[str]]) -> None:
     for subject, files in paths.items():
         counts = [tally.decisions(number) for number, each in enumerate(tally.conditions) if each.path in files]
-        print(f"{subject:17} {sum(map(bool, counts)):4} of {len(counts):4} clauses decide")
+        print(f"{subject:24} {sum(map(bool, counts)):4} of {len(counts):4} clauses decide")
     REPORT.parent.mkdir(exist_ok=True)
     with REPORT.open("w") as report:
         for number in sorted(range(len(tally.conditions)), key=tally.decisions):

@@ -2,12 +2,13 @@
 
 Each test first runs without a mutation, which shows the mutations that it reaches. Then a forked child runs those tests
 for one mutation, until the first fails. That test counts only if, run alone, it passes without the mutation and fails
-with it.
+with it. A mutation that survives them then meets the dense generator of its file, whose seed counts by the same rule.
 """
 
 from __future__ import annotations
 
 import importlib
+import itertools
 import json
 import os
 import resource
@@ -23,11 +24,14 @@ from typing import Any, Final
 import pytest
 
 from checks.blind_mutations.instrumenting import Mutation
+from tests.conditions.files import PROTECT_DATA
 from tests.support import processes, tiers
+from tests.support.sources import matching
 
 _COVERAGE: Final = Path("coverage.jsonl")
 _FOUND: Final = Path("found.jsonl")
 _CURRENT: Final = Path("current-test").absolute()
+_SEED: Final = "--scenario"
 _SERVERS_S: Final = 0.5
 """The assumed CPU time of a test's servers."""
 _MEMORY_MAX: Final = 6 << 30
@@ -37,6 +41,7 @@ _MEMORY_MAX: Final = 6 << 30
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--mutations", type=json.loads)
     parser.addoption("--seconds", type=float)
+    parser.addoption("--generator-seconds", type=float)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -72,13 +77,20 @@ class Trial:
         mutations = [Mutation(*fields) for fields in json.loads(Path("mutations.json").read_text())]
         numbers = session.config.getoption("--mutations")
         detectors = {_version_of(item) for item in passed}
-        found = {number for number, detector in _read(_FOUND).items() if detector in detectors}
+        found = {
+            number for number, detector in _read(_FOUND).items() if detector in detectors or detector.startswith(_SEED)
+        }
         for number in sorted(set(numbers) - found):
             covering = [item for item in passed if number in self._coverage[item.nodeid]["reached"]]
             chosen = self._choose(covering, mutations[number], session.config.getoption("--seconds"))
             if detector := self._find(chosen, number):
                 _append(_FOUND, number, _version_of(detector))
                 found.add(number)
+                print(f"{number} is found by {detector.nodeid}", flush=True)
+            elif seed := self._find_seed(mutations[number], number, session.config.getoption("--generator-seconds")):
+                _append(_FOUND, number, seed)
+                found.add(number)
+                print(f"{number} is found by {seed}", flush=True)
             else:
                 print(f"{number} survives {len(chosen)} of {len(covering)} tests: {mutations[number]}", flush=True)
         print(f"{len(found.intersection(numbers))} of {len(numbers)} mutations found")
@@ -120,6 +132,22 @@ class Trial:
                 return failed
             items = items[items.index(failed) + 1 :]
         return None
+
+    def _find_seed(self, mutation: Mutation, number: int, seconds: float) -> str:
+        """Return the options of a generated script that fails only with the mutation, or nothing."""
+        simulator = importlib.import_module("cluster.simulation.__main__")
+
+        def fails(name: str, seed: int, number: int | None) -> bool:
+            self._switches.reset(number)
+            return simulator.failure_of(simulator.script_of(name, seed, simulator.parser().parse_args([]))) is not None
+
+        for name, patterns in PROTECT_DATA.items():
+            if Path(mutation.path) in matching(Path("cluster"), *patterns.split()):
+                end_s = time.process_time() + seconds
+                for seed in itertools.takewhile(lambda _seed: time.process_time() < end_s, itertools.count()):  # noqa: B023
+                    if fails(name, seed, number) and not fails(name, seed, None):
+                        return f"{_SEED} {name} --seed {seed}"
+        return ""
 
     def _first_failure(
         self, items: Sequence[pytest.Item], number: int | None, *, records: bool = False

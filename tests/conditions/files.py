@@ -44,21 +44,21 @@ TESTS: Final = {
 }
 
 PROTECT_DATA: Final = {
-    "restarts": "node/data_set/**/*.py store/replication/refill.py store/replication/history.py "
+    "dense-restarts": "node/data_set/**/*.py store/replication/refill.py store/replication/history.py "
     "store/replication/empty_master_guard.py store/replication/data_files.py store/recovery/start_plan.py",
-    "failovers": "failover/election*.py failover/eligibility.py failover/voting.py failover/manual.py "
-    "failover/shutdowns/*.py base/role_gate.py store/replication/whole_stream.py store/replication/requests.py",
-    "failure detection": "gossip/failure_detection/extensions/*.py gossip/failure_detection/health.py",
-    "replacement nodes": "extensions/bootstrap/assignments.py extensions/bootstrap/replacements.py "
+    "dense-crashes": "failover/election*.py failover/eligibility.py failover/voting.py failover/manual.py "
+    "failover/shutdowns/*.py base/role_gate.py store/replication/whole_stream.py "
+    "gossip/failure_detection/extensions/*.py gossip/failure_detection/health.py",
+    "dense-replacements": "extensions/bootstrap/assignments.py extensions/bootstrap/replacements.py "
     "extensions/bootstrap/reconciler.py",
-    "migrations": "slots/exports.py slots/imports.py slots/migration_engine.py slots/grant_inference.py "
+    "dense-atomic-migrations": "slots/exports.py slots/imports.py slots/migration_engine.py slots/grant_inference.py "
     "slots/stale_files.py",
-    "Sentinel": "sentinel/election.py sentinel/failover.py",
-    "durable shards": "extensions/durability/commits.py extensions/durability/election.py "
+    "dense-sentinels": "sentinel/election.py sentinel/failover.py store/replication/requests.py",
+    "dense-durable": "extensions/durability/commits.py extensions/durability/election.py "
     "extensions/durability/files.py extensions/durability/held.py extensions/durability/storage.py "
     "extensions/durability/replica_acks.py",
 }
-"""Patterns below ``cluster/``, by subject, for the counts of checks/clauses.py and for blind mutations."""
+"""Patterns below ``cluster/``, by the generator that aims at them. checks/clauses.py and blind mutations use them."""
 
 ALIASES: Final = {"forming": "bootstrap"}
 """Former package names that ``ONLY=`` still accepts."""

@@ -35,9 +35,9 @@ def atomic_migrations(dice: Dice) -> Iterator[str]:
     yield (shape := dice.one(*("cluster 2 2",) * 3, "cluster 2 1", "cluster 2 2 1", "cluster 3:yes 3:yes"))
     yield dice.replica_quorum("shard0")
     yield f"{dice.clients()}; call-operator"
-    for _ in range(2):
+    for number in range(2):
         yield WRITES
-        if "yes" not in shape and dice.random() < 0.2:
+        if number == 0 and "yes" not in shape and dice.random() < 0.3:
             yield from _stale_import(dice)
         else:
             yield dice.maybe(0.3, f"{dice.save('nodes')}; until nodes no-child 200")
@@ -51,10 +51,10 @@ def atomic_migrations(dice: Dice) -> Iterator[str]:
 
 def _stale_import(dice: Dice) -> Iterator[str]:
     """Let a replica take over with files from the middle of an import, some of whose slots have moved on since."""
-    yield f"migrate node0|node1 every-slot; until-move {dice.one(USUAL_STATES, *(_IN_THE_SWITCH,) * 3)} 500"
+    yield f"migrate node0 every-slot; until-move {dice.one(USUAL_STATES, *(_IN_THE_SWITCH,) * 3)} 500"
     yield "name source =s; name target =m"
     yield f"name replica-of-m =r; wait 0|0..5; send r SAVE; {CRASH} r; until-move end 3000; {WRITES}"
-    yield "migrate s slot0|slot1|slot2|slot3; until-move end 3000"
+    yield "migrate s slot2|slot3; until-move end 3000"
     yield dice.maybe(0.8, "send m CLIENT PAUSE 1000")
     yield "start r; until r ready; wait 0|300|300; kill m; send r CLUSTER FAILOVER TAKEOVER; burst 1500 200; wait 1500"
 

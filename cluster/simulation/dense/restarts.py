@@ -26,8 +26,6 @@ _FAILED_CALL: Final = "fail-call m write|sync|rename error 0|0..2|0..6"
 _DISK_FAULTS: Final = (
     _FAILED_CALL,
     _FAILED_CALL,
-    f"{_FAILED_CALL}; {_FAILED_CALL}",
-    "crash-later m 0..25 power|process",
     "crash-later m 0..25 power|process",
     "fill-disk m 0|30|300",
     "slow-disk m 10|100",
@@ -58,7 +56,7 @@ _SECOND_FAULTS: Final = (
     "wait 0..30; reset-links m data",
     "wait 0..30; terminate m; until m exit; start m",
     # The replica returns only after the master has served without it.
-    f"partition r; until m serving 12000; {WRITES}",
+    *(f"partition r; until m serving 12000; {WRITES}",) * 2,
 )
 
 
@@ -71,16 +69,29 @@ def restarts(dice: Dice) -> Iterator[str]:
     yield dice.clients()
     for _ in range(3):
         yield f"name master0 =m; name replica-of-m =r; {WRITES}"
-        yield "copy-folder m" * ("put-back" in (lost_files := dice.maybe(0.15, *_LOST_FILES)))
-        yield dice.maybe(0.6, *_DISK_FAULTS)
-        yield dice.maybe(0.6, *(f"{dice.save('m')}; until m child-end|no-child|no-child 200",) * 6, _ENABLE_AOF)
-        yield (replica_fault := dice.maybe(0.35, *_REPLICA_FAULTS))
-        yield dice.one("wait 0..5", WRITES, WRITES, f"wait 100..250; {WRITES}", f"wait 1000; {WRITES}")
-        yield dice.one(*_ENDS)
-        yield "repair-disk m"
-        yield lost_files
-        yield "wait 0..20|0..20|0..700; start m"
-        yield dice.maybe(0.3, *_SECOND_FAULTS)
-        yield dice.maybe(0.3, f"await-recovery; {WRITES}")
-        yield "let-in r" * replica_fault.startswith("lock-out")
+        yield from _disturbed_save(dice) if dice.random() < 0.4 else _troubled_restart(dice)
         yield "heal"
+
+
+def _disturbed_save(dice: Dice) -> Iterator[str]:
+    """End the master within or soon after a save in which a call fails once or twice. Its replica is healthy."""
+    failure = f"fail-call m {dice.one('write', 'sync', 'rename')} error {dice.choice((0, 1, 1, 2, 3))}"
+    yield dice.one(failure, f"{failure}; {failure}", "crash-later m 0..8|0..25 power|process")
+    yield f"{dice.save('m')}; until m child-end|no-child|no-child 200"
+    yield dice.one("burst 20 5; wait 0..10", "burst 60 40; wait 10..250")
+    yield f"{CRASH} m; repair-disk m; start m"
+
+
+def _troubled_restart(dice: Dice) -> Iterator[str]:
+    yield "copy-folder m" * ("put-back" in (lost_files := dice.maybe(0.15, *_LOST_FILES)))
+    yield dice.maybe(0.4, *_DISK_FAULTS)
+    yield dice.maybe(0.6, *(f"{dice.save('m')}; until m child-end|no-child|no-child 200",) * 6, _ENABLE_AOF)
+    yield (replica_fault := dice.maybe(0.5, *_REPLICA_FAULTS))
+    yield dice.one("wait 0..5", WRITES, WRITES, f"wait 100..250; {WRITES}", f"wait 1000; {WRITES}")
+    yield dice.one(*_ENDS)
+    yield "repair-disk m"
+    yield lost_files
+    yield "wait 0..20|0..20|0..700; start m"
+    yield dice.maybe(0.4, *_SECOND_FAULTS)
+    yield dice.maybe(0.3, f"await-recovery; {WRITES}")
+    yield "let-in r" * replica_fault.startswith("lock-out")

@@ -61,7 +61,7 @@ def _promoted_target(dice: Dice) -> Iterator[str]:
     """Promote the target of FAILOVER before it gets the request. Its master must follow it, unless it lacks a write."""
     lacks_a_write, restarts = dice.random() < 0.5, dice.random() < 0.4
     yield f"name master0 =m; name any-replica =r; {WRITES}"
-    yield "send r CONFIG SET replica-read-only no; send r LPUSH k 1; send m INCR k; wait 20" * lacks_a_write
+    yield "fail-command r; wait 20" * lacks_a_write
     yield "send m FAILOVER TO ip:r 6379 TIMEOUT 1000; until m replica"
     yield "send r SAVE; kill r; set r replicaof no one; start r" if restarts else "wait 0..10; send r REPLICAOF NO ONE"
     yield "wait 200; " + ("expect m master" if lacks_a_write else "expect m not-master" * (not restarts))

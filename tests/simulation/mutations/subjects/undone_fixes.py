@@ -6,6 +6,8 @@ The script of a row is the shrunk one with which its generator has found it (../
 from tests.simulation.mutations.mutation import Mutation
 
 _HEALTH = "cluster/gossip/failure_detection/health.py"
+_OWN_FILES = "cluster/node/data_set/records/own_files.py"
+_RECORD_TESTS = "tests/simulation/test_newest_data_file_record.py"
 _REQUESTS = "cluster/store/replication/requests.py"
 _HAS_ALL_WRITES = "if state.has_synchronised and any(0 < offset <= span.offset + 1 for span in spans):"
 
@@ -89,6 +91,49 @@ MUTATIONS = [
         "MACHINE.files.rmdir(path)",
         "pass",
         "writes count as synced in a directory that a power cut can remove",
+        "dense-restarts",
+        test="tests/store/persistence/test_aof_errors.py::test_a_failed_fsync_of_a_new_aof_directory_is_repeated",
+    ),
+    Mutation(
+        "first-save-without-record",
+        _OWN_FILES,
+        "if is_due and not self.was_snapshot_replaced():",
+        "if False:",
+        "a master that crashes at the end of its first save takes that snapshot for Redis's, and does not refill",
+        "dense-restarts",
+    ),
+    Mutation(
+        "first-save-replaces-shared-record",
+        _OWN_FILES,
+        "if is_due and not self.was_snapshot_replaced():",
+        "if is_due:",
+        "a master that crashes in its first save takes its replica's snapshot in a shared directory for a backup",
+        "dense-restarts",
+        test=f"{_RECORD_TESTS}::"
+        "test_a_crash_during_the_first_save_in_a_shared_directory_does_not_make_the_replicas_snapshot_a_backup",
+    ),
+    Mutation(
+        "failed-update-removes-record",
+        _OWN_FILES,
+        "self._is_on_disk = may_stay or not self._is_outdated",
+        "self._is_on_disk = not self._is_outdated",
+        "a master that crashes after one failed update of its file record does not refill",
+        "dense-restarts",
+    ),
+    Mutation(
+        "removed-record-returns-late",
+        _OWN_FILES,
+        "        if not self._is_on_disk:  # Also if",
+        "        elif not self._is_on_disk:  # Also if",
+        "a master that crashes within a tick of two failed updates does not refill",
+        "dense-restarts",
+    ),
+    Mutation(
+        "first-history-is-not-synced",
+        "cluster/store/persistence/aof_marks.py",
+        "self.has_new_history = self._state, self.is_outdated",
+        "self.has_new_history = self._state, False",
+        "after a power cut, an append-only file has no history, so its master does not refill",
         "dense-restarts",
     ),
 ]
