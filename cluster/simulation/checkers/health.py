@@ -22,6 +22,8 @@ class Health(Rule):
         """The last time at which a machine has become healthy or unhealthy."""
         self._healthy: list[Node] = []
         self._hindered_ms: dict[Node, int] = defaultdict(int)
+        self._busy_ms: dict[Node, int] = defaultdict(int)
+        """The last time at which a script has kept each node from serving. Such a node is still within reach."""
         self._cut_ms: dict[tuple[str, str], int] = defaultdict(int)
         self._in_sync: dict[int, dict[Node, int]] = {}
         """The replicas that were in sync when each slot was last served, with the start counts of their processes."""
@@ -43,6 +45,8 @@ class Health(Rule):
         for machine in (*world.nodes, *world.sentinels):
             if machine not in healthy:
                 self._hindered_ms[machine], self.has_seen_fault = world.now_ms, True
+            elif machine.server.scripting.is_busy:
+                self._busy_ms[machine], self.has_seen_fault = world.now_ms, True
         for pair in (*network.cut, *network.rejected):
             self._cut_ms[pair], self.has_seen_fault = world.now_ms, True
         healthy = self._connected(healthy) if network.cut or network.rejected else healthy
@@ -70,7 +74,7 @@ class Health(Rule):
     def was_troubled(self, node: Node, since_ms: int) -> bool:
         """Return whether a fault has hit a node or its links after a time, so lately that a failover follows."""
         cuts = (at_ms for pair, at_ms in self._cut_ms.items() if node.ip in pair)
-        last_ms = max(self._hindered_ms[node], node.resumed_ms, *cuts)
+        last_ms = max(self._hindered_ms[node], self._busy_ms[node], node.resumed_ms, *cuts)
         return last_ms > max(since_ms, self.world.now_ms - self.world.patience_ms) and self.has_seen_fault
 
     # -- recovery ---------------------------------------------------------------------------------------

@@ -36,6 +36,8 @@ class Owners(Rule):
         self.former: dict[int, Owner] = {}
         """The master that each slot had before its present one."""
         self._claims: dict[Node, Claim] = defaultdict(Claim)
+        self._started: set[Node] = set()
+        """The nodes whose latest process has not been inspected yet."""
         self.importers: dict[int, Node] = {}
         """The masters that have imported slots key by key. They hold some items before they own the slot."""
 
@@ -43,6 +45,7 @@ class Owners(Rule):
 
     def started(self, node: Node) -> None:
         checker = self.world.checker
+        self._started.add(node)
         for item in self.world.clients.items:
             checker.replies.end_branch(item, node)
             if self._may_serve_uninformed(node, item.slot):
@@ -71,7 +74,11 @@ class Owners(Rule):
         """Record a change of a node's role or slots, and reassign the slots that it wins or gives up."""
         before = self._claims[node]
         is_promoted = node.is_master and not before.is_master
-        rank = node.state.myself.config_epoch if node.in_cluster else self.world.now_ms if is_promoted else before.rank
+        # Sentinels demote a replica that merely restarts as a master, as one does whose CONFIG REWRITE was lost.
+        is_stray = self.world.sentinels and node in self._started
+        self._started.discard(node)
+        promoted_ms = self.world.now_ms if is_promoted and not is_stray else before.rank
+        rank = node.state.myself.config_epoch if node.in_cluster else promoted_ms
         slots = frozenset(filter(node.claims, self.world.slots))
         self._claims[node] = Claim(version, slots, rank, node.is_master)
         if is_promoted:

@@ -38,6 +38,11 @@ _SECOND_FAULTS: Final = (
     "partition any-sentinel m",
     "repair-network; cut m r; thaw m; start m",
 )
+_PROMOTED_TARGET: Final = (
+    "send m FAILOVER TO ip:r 6379 TIMEOUT 1000; until m replica; wait 0..10; send r REPLICAOF NO ONE; wait 200;"
+    "expect m not-master"
+)
+"""The target of FAILOVER is promoted before it gets the request. It has all writes, so its master must follow it."""
 
 
 def sentinels(dice: Dice) -> Iterator[str]:
@@ -53,15 +58,4 @@ def sentinels(dice: Dice) -> Iterator[str]:
         yield dice.one("wait 0..1200", "await-recovery; until r master 1000; wait 0..100")
         yield dice.maybe(0.6, *_SECOND_FAULTS)
         yield "burst 1000 200; wait 100..1000; heal"
-    if dice.random() < 0.3:
-        yield from _promoted_target(dice)
-
-
-def _promoted_target(dice: Dice) -> Iterator[str]:
-    """Promote the target of FAILOVER before it gets the request. Its master must follow it, unless it lacks a write."""
-    lacks_a_write, restarts = dice.random() < 0.5, dice.random() < 0.4
-    yield f"name master0 =m; name any-replica =r; {WRITES}"
-    yield "fail-command r; wait 20" * lacks_a_write
-    yield "send m FAILOVER TO ip:r 6379 TIMEOUT 1000; until m replica"
-    yield "send r SAVE; kill r; set r replicaof no one; start r" if restarts else "wait 0..10; send r REPLICAOF NO ONE"
-    yield "wait 200; " + ("expect m master" if lacks_a_write else "expect m not-master" * (not restarts))
+    yield dice.maybe(0.25, f"name master0 =m; name any-replica =r; {WRITES}; {_PROMOTED_TARGET}")

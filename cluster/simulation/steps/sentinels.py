@@ -37,13 +37,6 @@ def let_in(replica: Node) -> None:
     _insist(replica, "CONFIG", "SET", "masterauth", password)
 
 
-def fail_command(replica: Node) -> None:
-    """Let one command of its master fail on a replica, by writing another type to that key there. No client uses it."""
-    if replica.try_command("CONFIG", "SET", "replica-read-only", "no") and replica.try_command("LPUSH", "other", 1):
-        replica.expected_errors += replica.master.try_command("INCR", "other")
-    replica.try_command("CONFIG", "SET", "replica-read-only", "yes")
-
-
 def follow_latest(world: World, _nodes: list[Node]) -> Iterator[Wait]:
     """Make all servers without cluster mode follow the one that was promoted last, also after a restart."""
     yield Wait(
@@ -103,7 +96,6 @@ def _put_in_place(node: Node, snapshot: bytes) -> None:
 STEPS: Final[Steps] = {
     "lock-out": for_each(lock_out),
     "let-in": for_each(let_in),
-    "fail-command": for_each(fail_command),
     "follow-latest": follow_latest,
     "restore-snapshot": restore_snapshot,
     "declare-restore": declare_restore,

@@ -9,6 +9,11 @@ _HEALTH = "cluster/gossip/failure_detection/health.py"
 _OWN_FILES = "cluster/node/data_set/records/own_files.py"
 _RECORD_TESTS = "tests/simulation/test_newest_data_file_record.py"
 _REQUESTS = "cluster/store/replication/requests.py"
+_PROMOTED_TARGET = (
+    "tests/store/replication/test_promoted_target.py::"
+    "test_psync_failover_is_accepted_by_a_promoted_replica_only_if_it_has_all_writes"
+)
+"""The simulator has no Redis, and a Hashslot master sends no FAILOVER to a replica with a failed command."""
 _HAS_ALL_WRITES = "if state.has_synchronised and any(0 < offset <= span.offset + 1 for span in spans):"
 
 MUTATIONS = [
@@ -35,6 +40,7 @@ MUTATIONS = [
         "if state.has_synchronised and spans and 0 < offset <= state.second_repl_offset:",
         "the sender of FAILOVER follows a promoted replica on which one of its writes has failed",
         "dense-sentinels",
+        test=_PROMOTED_TARGET,
     ),
     Mutation(
         "failover-trusts-restarted-target",
@@ -43,6 +49,7 @@ MUTATIONS = [
         "if any(",
         "the same, after that replica has restarted as a master",
         "dense-sentinels",
+        test=_PROMOTED_TARGET,
     ),
     Mutation(
         "unknown-successor-ignored",
