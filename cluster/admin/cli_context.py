@@ -82,6 +82,12 @@ class Context:
             self.sleep_s(_RETRY_PAUSE_S)
         return read(link)
 
+    def require_consent(self, question: str) -> None:
+        """Ask where redis-cli does not, and so only a person at a terminal. Raises Aborted."""
+        console = self.console
+        if console.is_brief and console.answers.isatty() and not self.assumes_yes and not console.confirm(question):
+            raise Aborted("*** Not accepted. Nothing was changed.")
+
     def close(self) -> None:
         for link in self._links:
             link.close()

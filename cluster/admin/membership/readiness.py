@@ -24,7 +24,8 @@ _ROLE_TIMEOUT_MS: Final = 60_000
 """Redis announces a new role only with its pings, of which each node gets one in half the node timeout."""
 _FIRST_ACK_MS: Final = 2000
 """A master holds its writes back until the replica's first ACK. After this time, the one that waits is another."""
-_POLL_MS: Final = 50
+_POLL_MS: Final = 100
+"""One period of the nodes' cron, so that a replica migration which is already due happens before the last look."""
 
 Pair = tuple[ClusterNode, ClusterNode]
 """A replica and its master."""
@@ -75,8 +76,6 @@ def _wait_for_sync(context: Context, pairs: Sequence[Pair]) -> list[Pair]:
 
 def _wait_for_voters(context: Context, pairs: Sequence[Pair], voters: Sequence[ClusterNode]) -> None:
     unaware = list(voters)
-    for replica, master in pairs:
-        require_master(replica, master)
 
     def knows(voter: ClusterNode) -> bool:
         rows = read_nodes(voter.link, only={node.node_id for pair in pairs for node in pair})
@@ -88,6 +87,8 @@ def _wait_for_voters(context: Context, pairs: Sequence[Pair], voters: Sequence[C
 
     def all_know() -> bool:
         unaware[:] = [voter for voter in unaware if not knows(voter)]
+        for replica, master in pairs:
+            require_master(replica, master)
         return not unaware
 
     if not context.wait_until(all_know, _ROLE_TIMEOUT_MS, _POLL_MS):

@@ -46,7 +46,13 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     node_id = find_node_id(context, name, list(members.values()), asked=members.values())
     if node_id is None:
         raise Refused(f"[ERR] No such node ID {name}", brief=f"The cluster has no node {name}.")
-    if moving is not None and view.by_id(node_id) is not None:
+    found = view.by_id(node_id)
+    if found is None or not found.slots:
+        context.require_consent(f"Remove {found.address if found else without_logins(name)} from the cluster?")
+    elif moving is not None:
+        slots = counted(len(found.slots), "slot")
+        context.require_consent(f"Give the {slots} of {found.address} to the other masters, and remove it?")
+    if moving is not None and found is not None:
         _empty(context, after_open_jobs(context, view, moving), node_id, moving)
         view = load_view(context, contact)
         listed, members = _members(view)

@@ -157,6 +157,8 @@ def rebalance(context: Context, view: ClusterView, options: RebalanceOptions, mo
     _show_balances(context, view, slots_of, plan)
     if console.is_brief:
         show_slot_changes(context, view, plan)
+    if not options.simulate:
+        context.require_consent(f"Move {counted(sum(map(len, plan.values())), 'slot')}?")
     execute(Transfers(context, view, move_options), plan, simulate=options.simulate)
     slots = counted(sum(map(len, plan.values())), "slot")
     console.conclude(f"The plan would move {slots}. Nothing was changed." if options.simulate else f"Moved {slots}.")
