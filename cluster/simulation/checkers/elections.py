@@ -22,7 +22,7 @@ from cluster.gossip.nodes import Link
 from cluster.gossip.nodes import Node as Peer
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Header, Message, MessageFlags, MessageType
-from cluster.simulation.checkers.roles import DROPS_DATA, ELECTION_WON, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
+from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import NODES_CONF, Node
@@ -111,7 +111,7 @@ class Elections(Rule):
             self._check_manual_failover(node)
         elif found := _ELECTION.match(text):
             self._check_candidate(node, int(found[1]))
-        elif text.startswith(ELECTION_WON):
+        elif text.startswith("Failover election won"):
             self._check_winner(node, node.state.election.epoch)
 
     def _lacks_data(self, node: Node) -> bool:
@@ -181,6 +181,7 @@ class Elections(Rule):
             fail(f"{node} replaces a master with the votes to replace another one")
         if not _is_manual(request):
             self.world.checker.failover_cause.check_winner(node)
+            self.world.checker.fast_failovers.check_winner(node)
             if node.saves_nothing and not node.key_count and not node.settings.cluster_replica_validity_factor:
                 return
             if self._lacks_data(node):

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.checkers.roles import ELECTION_WON, FULL_SYNC_DONE
+from cluster.simulation.checkers.roles import FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 from cluster.store.persistence.aof_adapter import AofState
@@ -68,22 +68,20 @@ class FastFailovers(Rule):
             shutdown = node.master.server.stopping.options
             if shutdown and not (shutdown.failover or _owns_roles(node.master)):
                 self.world.fail(f"{node.master} hands over to {node} without a request")
-        elif text.startswith(ELECTION_WON) and not node.is_durable and self._replaces_crashed_master(node):
-            master_rank = _persistence_rank(node.master, lacks_aof=self._ended_without_aof[node.master])
-            self._check_files(node, master_rank)
-            timeouts = node.settings.cluster_crash_timeout, node.settings.cluster_silence_timeout
-            if max(timeouts) <= 0 and not _owns_roles(node):
-                self.world.fail(f"{node} replaces {node.master} before the node timeout, without a request")
-            needs_proof = node.settings.cluster_silence_timeout <= 0
-            if needs_proof and node.replication.state.master_repl_offset < self._offsets.get(node.master, 0):
-                self.world.fail(f"{node} replaces {node.master} before the node timeout, although it lacks writes")
-            if self._unlinked.get(node, self.world.now_ms) < node.master.ended_ms - IN_SYNC_MS:
-                self.world.fail(f"{node} replaces {node.master} before the node timeout, although its link was down")
 
-    def _replaces_crashed_master(self, node: Node) -> bool:
-        roles = self.world.checker.roles
-        is_manual = roles.is_planned(node) or roles.is_forced(node)
-        return not is_manual and self.world.now_ms < self._timeouts_ms.get(node.master, 0)
+    def check_winner(self, node: Node) -> None:
+        """Check the winner of an election that nobody has requested, if the node timeout has not passed yet."""
+        if self.world.now_ms >= self._timeouts_ms.get(node.master, 0):
+            return
+        self._check_files(node, _persistence_rank(node.master, lacks_aof=self._ended_without_aof[node.master]))
+        early, settings = f"{node} replaces {node.master} before the node timeout", node.settings
+        if max(settings.cluster_crash_timeout, settings.cluster_silence_timeout) <= 0 and not _owns_roles(node):
+            self.world.fail(f"{early}, without a request")
+        lacks_writes = node.replication.state.master_repl_offset < self._offsets.get(node.master, 0)
+        if lacks_writes and settings.cluster_silence_timeout <= 0:
+            self.world.fail(f"{early}, although it lacks writes")
+        if self._unlinked.get(node, self.world.now_ms) < node.master.ended_ms - IN_SYNC_MS:
+            self.world.fail(f"{early}, although its link was down")
 
     def _check_files(self, node: Node, master_rank: int) -> None:
         if _persistence_rank(node) < master_rank:

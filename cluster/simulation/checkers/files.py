@@ -260,12 +260,11 @@ class FileChecker(Rule):
     def started(self, node: Node) -> None:
         state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]
         node.disk.edited.clear()
+        state_history.is_refilled = False
         if node.server.aof.failed_command:
             return
         loads_log = node.settings.appendonly and self._manifests[node]
         lower_bound = log.written if loads_log else snapshot.lower_bound_at_start()
-        # If the files guarantee everything that the last process had, the restart opens no loss window.
-        state_history.is_whole &= lower_bound != NO_GUARANTEE and state_history.is_unchanged_since(lower_bound)
         state_history.loaded(like=self._check_start(node, lower_bound))
         self._since_end.pop(node, None)
 
@@ -279,6 +278,7 @@ class FileChecker(Rule):
             return self._find_refill(node, state_history.states[0]) or state_history.states[0]
         if (index := state_history.find_loaded(range(lower_bound, len(state_history.states)))) is None:
             if state := self._find_refill(node, state_history.states[lower_bound]):
+                state_history.is_refilled = True
                 return state
             is_older = state_history.find_loaded(range(lower_bound + 1)) is not None
             what = "is older than its files have promised" if is_older else "it has never had"
@@ -322,7 +322,7 @@ class FileChecker(Rule):
             state_history.is_replacing = True
         elif text == FULL_SYNC_DONE:
             state_history.loaded(like=state_history.states[-1])
-            state_history.is_whole, state_history.is_edited = True, False
+            state_history.is_edited = False
             snapshot.full_sync_loaded()
         elif text.startswith(_SAVES) and self.shows_data(node):
             state_history.read_memory()
@@ -334,7 +334,7 @@ class FileChecker(Rule):
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
         state_history = self[node]
-        state_history.is_whole, state_history.is_edited = True, False
+        state_history.is_edited = False
         index = state_history.index_of_write(item, sent_ms) if node.is_master and self.shows_data(node) else None
         self._confirmable[item] = index
         if index is not None:

@@ -6,7 +6,8 @@ source's libraries, and none of its own was overwritten.
 3. The source deletes its keys only after that claim. In an ordinary shard, the new master has then persisted the items
 (files.py), and each replica that was healthy throughout the import has them.
 
-A restarted node may mistake these keys for those of a key-by-key migration only if it starts from copied files.
+A restarted node may mistake these keys for those of a key-by-key migration only if it starts from copied files, or
+with a replica's data.
 """
 
 from __future__ import annotations
@@ -44,10 +45,6 @@ class Grant:
 
     attempt: str
     versions: dict[Item, int]
-    masters: list[Node]
-    """The masters of the source's and of the target's shard."""
-    is_interrupted: bool = False
-    """True if one of them has ended or was replaced since. The slot can then pass to a shard that lacks writes."""
 
 
 class Migrations(Rule):
@@ -58,6 +55,7 @@ class Migrations(Rule):
         """The last node that has begun to import each slot, since the world was last at rest."""
         self._arrivals: dict[str, ImportAttempt] = {}
         """The attempts whose targets still run, by name."""
+        self._reopened: dict[Node, int] = {}
         self._seen: set[tuple[str, object]] = set()
 
     def after_iteration(self, node: Node) -> None:
@@ -95,13 +93,7 @@ class Migrations(Rule):
     def _grants_of(self, attempt: str) -> dict[int, Grant]:
         return {slot: grant for slot, grant in self.grants.items() if grant.attempt == attempt}
 
-    def note_promotion(self, successor: Node) -> None:
-        for grant in self.grants.values():
-            grant.is_interrupted |= any(master in grant.masters for master in self.world.shard_of(successor))
-
     def ended(self, node: Node) -> None:
-        for grant in self.grants.values():
-            grant.is_interrupted |= node in grant.masters
         self._arrivals = {name: arrival for name, arrival in self._arrivals.items() if arrival.target is not node}
         for arrival in self._arrivals.values():
             arrival.replicas = [other for other in arrival.replicas if other is not node]
@@ -130,9 +122,7 @@ class Migrations(Rule):
             if entry.slots >> slot & 1:
                 items = [item for item in self.world.clients.items if item.slot == slot]
                 versions = {item: granted.get(item, 0) for item in items}
-                is_interrupted = job is None or checker.owners.of[slot].node is not source
-                masters = [source, arrival.target] if arrival else []
-                self.grants[slot] = Grant(entry.attempt, versions, masters, is_interrupted)
+                self.grants[slot] = Grant(entry.attempt, versions)
                 self.grant_count += 1
         awaits_grant = job is not None and job.state is imports.State.REQUESTED and not job.failure
         if arrival and awaits_grant and source.migrations.engine.jobs[entry.name].link is not None:
@@ -184,9 +174,7 @@ class Migrations(Rule):
             for replica in arrival.replicas:
                 if _works_for(replica, owner):
                     self._require_items(replica, grant, event)
-        self.world.checker.files.released(
-            owner, grant.versions, is_undisturbed=is_importer and not grant.is_interrupted
-        )
+        self.world.checker.files.released(owner, grant.versions, is_undisturbed=is_importer)
 
     # -- starts -----------------------------------------------------------------------------------------
 
@@ -195,9 +183,14 @@ class Migrations(Rule):
             state, ledger = node.server.cluster, node.migrations.engine.ledger
             assert state is not None
             of_atomic_migrations = ledger.slots_in() | state.migrations.departed & ~ledger.departed
-            has_own_files = not (node.engine.loaded_files.is_restored or node.server.data.refill.source)
-            if of_atomic_migrations >> int(found[1]) & 1 and has_own_files:
-                self.world.fail(f"{node} treats the atomic migration of slot {found[1]} as a key-by-key one")
+            if of_atomic_migrations >> int(found[1]) & 1:
+                self._reopened[node] = int(found[1])
+
+    def started(self, node: Node) -> None:
+        slot, checker = self._reopened.pop(node, None), self.world.checker
+        is_restored = checker.files[node].is_edited or node in checker.operator_acts.restored
+        if slot is not None and not (is_restored or checker.files[node].is_refilled):
+            self.world.fail(f"{node} treats the atomic migration of slot {slot} as a key-by-key one")
 
 
 def _works_for(replica: Node, master: Node) -> bool:

@@ -63,8 +63,8 @@ class OperatorActs(Rule):
             self.changed_files.add(node)
             if not node.disk.files(DIR):
                 self.erased.add(node)
-        if any(not path.startswith(NODES_CONF) and node.disk.read(path) for path in edited):
-            self.restored.add(node)
+        if data := [path for path in edited if not path.startswith(NODES_CONF)]:  # To delete files asks for nothing.
+            (self.restored.add if any(map(node.disk.read, data)) else self.restored.discard)(node)
         if node.disk.read(node.record_path) == RESTORE:
             self.restored.add(node)
         elif not any(owner.node is node for owner in self.world.checker.owners.of.values()):

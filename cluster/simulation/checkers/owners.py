@@ -50,9 +50,8 @@ class Owners(Rule):
             checker.replies.end_branch(item, node)
             if self._may_serve_uninformed(node, item.slot):
                 checker.replies.begin_branch(item, node)
-        if checker.files[node].is_edited or not checker.files[node].is_whole:
-            slots = [slot for slot, owner in self.of.items() if node in (owner.node, self.importers.get(slot))]
-            self._open("restart", node, [item for slot in slots for item in self._items_in(slot)])
+        slots = [slot for slot, owner in self.of.items() if node in (owner.node, self.importers.get(slot))]
+        self._open("restart", node, [item for slot in slots for item in self._items_in(slot)])  # files.py checks it.
 
     def _may_serve_uninformed(self, node: Node, slot: int) -> bool:
         """Return whether a replaced master starts in its old role, and no majority tells it of its successor."""
@@ -81,8 +80,6 @@ class Owners(Rule):
         rank = node.state.myself.config_epoch if node.in_cluster else promoted_ms
         slots = frozenset(filter(node.claims, self.world.slots))
         self._claims[node] = Claim(version, slots, rank, node.is_master)
-        if is_promoted:
-            self.world.checker.migrations.note_promotion(node)
         for slot in self.world.slots:
             owner = self.of[slot].node if slot in self.of else None
             has_forgotten = slot not in slots and self.world.checker.files[node].is_edited

@@ -193,12 +193,13 @@ class Promises(Rule):
         """Those of them that the rightful master has had whenever it served."""
         self._served: dict[Node, list[int]] = defaultdict(list)
         self._values: dict[Node, dict[Item, Value]] = {}
+        self._shards: dict[Node, object] = {}
+        """The shard whose data each node has. A replica that follows another one has joined it only after its sync."""
         self._drops: list[Drop] = []
 
     def _waiver_of(self, promise: Promise, slot: int, node: Node, holder: Node) -> str | None:
         case = Breach(self.world.checker, promise, slot, node, holder)
-        rows = WAIVERS.items()
-        return next((name for name, row in rows if promise in row.promises and row.applies(case)), None)
+        return next((name for name, row in WAIVERS.items() if promise in row.promises and row.applies(case)), None)
 
     def _breach(self, promise: Promise, slot: int, node: Node, text: str, holder: Node | None = None) -> None:
         title = str(promise.name).replace("_", " ").capitalize()
@@ -226,6 +227,8 @@ class Promises(Rule):
         self._values.pop(node, None)
 
     def after_iteration(self, node: Node) -> None:
+        if node.is_master or node.replication.state.link_up:
+            self._shards[node] = self.world.checker.roles[node].shard
         self.note_service(node)
         if self.world.checker.files.shows_data(node):
             values = self.world.checker.files[node].values
@@ -266,8 +269,10 @@ class Promises(Rule):
         """Return the nodes that no fault separates from a node, of its shard and of the slot's former master."""
         world, health = self.world, self.world.checker.health
         since_ms = node.started_ms if node in self.restarted else world.now_ms - REACH_MS
-        others = dict.fromkeys(world.shard_of(node) + world.shard_of(world.checker.owners.former[slot].node))
-        return [other for other in others if other is not node and health.has_reached(other, node, since_ms)]
+        shards = world.checker.roles[node].shard, world.checker.roles[world.checker.owners.former[slot].node].shard
+        others = [other for other in world.nodes if other is not node and self._shards.get(other) in shards]
+        members = [other for other in others if self._shards[other] is world.checker.roles[other].shard]
+        return [other for other in members if health.has_reached(other, node, since_ms)]
 
     def demands_all_writes(self, slot: int, former: Node, successor: Node) -> bool:
         """Return whether a new master must have all that the former one holds. That includes deletions."""
@@ -300,9 +305,8 @@ class Promises(Rule):
                     entries = _lacking(entries, item.value_on(other))
             if not (entries := [each for each in entries if not has_in_file(self.world.nodes, item, each)]):
                 continue
-            if self.world.now_ms - at_ms < FILE_MS and not self._waiver_of(
-                Promise.NO_SILENT_LOSS, item.slot, node, node
-            ):
+            is_waived = self._waiver_of(Promise.NO_SILENT_LOSS, item.slot, node, node)
+            if self.world.now_ms - at_ms < FILE_MS and not is_waived:
                 self._drops.append(Drop(node, item, entries, at_ms))
             else:
                 text = f"has dropped the write {entries[0].decode()} of {item}, and no file keeps it"

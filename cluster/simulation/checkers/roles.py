@@ -10,17 +10,9 @@ import attrs
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 
-MANUAL_FAILOVER_MS: Final = 6000
-"""A failover on request ends within this time."""
 DROPS_DATA: Final = ("MASTER <-> REPLICA sync: Flushing old data", "MASTER <-> REPLICA sync: Swapping active DB")
 FULL_SYNC_DONE: Final = "MASTER <-> REPLICA sync: Finished with success"
 PARTIAL_SYNC_DONE: Final = "Successful partial resynchronization with master"
-ELECTION_WON: Final = "Failover election won"
-TAKES_OVER_ALONE: Final = "Durable shard: taking over without a majority"
-TAKEOVERS: Final = ("Taking over the master", TAKES_OVER_ALONE)
-_FORCED: Final = ("Forced failover user request accepted", "MASTER MODE enabled (user", *TAKEOVERS)
-_PLANNED: Final = ("All master replication stream processed", "Failover request received for replid")
-_ELECTION: Final = "Starting a failover election"
 _BALANCES_ZONES: Final = "Cluster members: taking over from"
 _MIGRATES: Final = "Migrating to orphaned master"
 
@@ -33,10 +25,6 @@ class Role:
     """False for a replica that has started without keys or has dropped them, until its next synchronisation."""
     synced_with: tuple[Node, int] | None = None
     """The last master with which this process has been in sync, and that master's start count."""
-    planned_ms: int = 0
-    """The time at which it began to replace a master that had not failed; 0: not since it became a replica."""
-    forced_ms: int = 0
-    """The same for a manual failover that does not ask the master."""
 
 
 class Roles(Rule):
@@ -54,14 +42,6 @@ class Roles(Rule):
     def are_of_one_shard(self, one: Node, other: Node) -> bool:
         return self[one].shard is self[other].shard
 
-    def is_forced(self, node: Node) -> bool:
-        """Return whether an operator or a Sentinel has just told a node to become master without asking its own."""
-        return self.world.now_ms - self[node].forced_ms <= MANUAL_FAILOVER_MS
-
-    def is_planned(self, node: Node) -> bool:
-        """Return whether a node has just begun to replace a master that works."""
-        return self.world.now_ms - self[node].planned_ms <= MANUAL_FAILOVER_MS and not self.is_forced(node)
-
     def started(self, node: Node) -> None:
         # An empty node with cluster-members rejoins the shard of the node that it replaces.
         knows_no_peers = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
@@ -71,9 +51,9 @@ class Roles(Rule):
     def after_iteration(self, node: Node) -> None:
         host = node.replication.state.master_host
         if host != self._master_hosts.get(node):
-            self._master_hosts[node], role = host, self[node]
+            self._master_hosts[node] = host
             if node.master is not node and not _has_outdated_address(node):
-                role.shard, role.planned_ms, role.forced_ms = self[node.master].shard, 0, 0
+                self[node].shard = self[node.master].shard
 
     def on_log(self, node: Node, text: str) -> None:
         role = self[node]
@@ -82,18 +62,10 @@ class Roles(Rule):
         elif text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
             role.has_complete_data, role.synced_with = True, (node.master, node.master.incarnation)
             role.shard = self[node.master].shard
-        elif text.startswith(_FORCED):
-            role.forced_ms = self.world.now_ms
-        elif text.startswith(_PLANNED):
-            role.planned_ms = self.world.now_ms
         elif text.startswith(_BALANCES_ZONES):
             self.balanced_ms[node] = self.world.now_ms
         elif text.startswith(_MIGRATES):
             self.migrated_ms[node] = self.world.now_ms
-        elif text.startswith(_ELECTION):
-            master = node.state.myself.master
-            has_failed = master is None or master.is_fail
-            role.planned_ms = 0 if has_failed else self.world.now_ms
 
 
 def _has_outdated_address(replica: Node) -> bool:

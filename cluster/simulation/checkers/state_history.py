@@ -46,10 +46,10 @@ class StateHistory:
         self._node = node
         self.states = [State({}, {})]
         self.versions: Versions = {}
-        self.is_whole: bool = True
-        """False after a restart whose files guarantee less than the last process had, until a full sync or a write."""
         self.is_edited: bool = False
         """True after a restart from files that an operator has changed, until a full sync or a write."""
+        self.is_refilled = False
+        """True if the latest process has started with a state that only a replica has had."""
         self.is_replacing = False
         """True while the server drops its data and loads that of its master."""
         self._changes: object = None
@@ -125,9 +125,6 @@ class StateHistory:
                 break
             index -= 1
         return index
-
-    def is_unchanged_since(self, index: int) -> bool:
-        return all(state.values == self.values for state in self.states[index:])
 
     def find_loaded(self, indexes: range, node: Node | None = None) -> int | None:
         """Return the first of these indexes whose state, or the transition to it, matches the loaded data.

@@ -11,12 +11,12 @@ import re
 from typing import Final, NamedTuple
 
 from cluster.extensions.durability.records import ShardConfig
-from cluster.simulation.checkers.roles import TAKES_OVER_ALONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 
 TIMELY_DELAY_MS: Final = 100
 """With smaller delays, each member that runs can answer the initiator's inquiry in time."""
+TAKES_OVER_ALONE: Final = "Durable shard: taking over without a majority"
 _JOINS: Final = re.compile(r"node (\w+) (?:has taken over, and has all my data|is alive, so I undo)")
 
 

@@ -9,7 +9,7 @@ import re
 import shlex
 from typing import Final
 
-from cluster.simulation.checkers.roles import TAKES_OVER_ALONE
+from cluster.simulation.checkers.takeovers import TAKES_OVER_ALONE
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.external_server import ExternalServer
 from cluster.simulation.machines.node import DIR, Node
