@@ -2,37 +2,57 @@
 
     python -m checks.upgrade                    from the last release, which git supplies
     python -m checks.upgrade --from FOLDER      from another checkout
+    python -m checks.upgrade --only crashes     one part: ordinary, crashes, files or durable
 
 One of three ordinary shards gets a new master, and slots move between the two versions in both directions. Then
 `rolling-restart` upgrades all nodes. No acknowledged write, key or user may be lost, and `doctor` must tell the
 versions apart. They do so again with a password, which must cause no further failover, and must close the bus at the
 end, and a third time with shared users too, which both versions change meanwhile. Then checks.chaos upgrades a durable
 shard, once with the replicas first and once with the master first.
+
+A cluster with append-only files is upgraded node by node, with a crash before and after each step. Finally, each
+release that has changed the format of a file leaves the directory of a master and of its replica, and this checkout
+must start with all of their data.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
 from checks.chaos import runs
 from checks.chaos.shard_operator import Member
 from cluster import __version__
-from tests.support.clusters import ClusterFixture, key_slot
+from tests.support.clusters import NOT_YET, ClusterFixture, key_slot
 from tests.support.restarts import restart_command
 from tests.support.servers import REPOSITORY, OurNode, Server, hashslot_cli
 from tests.support.waiting import eventually
 from tests.support.wire import Argument
-from tests.support.writers import ContinuousWriter, RedirectingClient
+from tests.support.writers import Account, ContinuousWriter, RedirectingClient
 
 LAST_RELEASE: Final = "40f31686"
 """The commit of version 0.9."""
+FORMATS: Final = (
+    "7c3e6b8",
+    "fa12688",
+    "e05634e",
+    "45cff42",
+    "029be39",
+    "09f5eb4",
+    "98b6db5",
+    "229b2ff",
+    "c2a826d",
+    LAST_RELEASE,
+)
+"""A commit for each earlier format of the data directory."""
+PARTS: Final = ("ordinary", "crashes", "files", "durable")
 PASSWORD: Final = "upgrade-secret"
 SHARDS: Final = 3
 MOVED_SLOTS: Final = 500
@@ -54,14 +74,16 @@ WRITE, READ = 0, 1
 class UpgradedCluster(ClusterFixture):
     """A cluster that begins with the sources of another release."""
 
-    def __init__(self, sources: Path, password: str, shares_users: bool) -> None:
+    def __init__(
+        self, sources: Path, password: str = "", shares_users: bool = False, shards: int = SHARDS, **directives: Any
+    ) -> None:
         super().__init__(masters=0)
-        self.masters, self.replicas = SHARDS, 1
+        self.masters, self.replicas = shards, 1
         self._login = ("-a", password) if password else ()
-        directives: dict[str, Any] = {"save": "3600 1", "user": "app on >secret ~* +@all -@admin"}
+        directives |= {"save": "3600 1", "user": "app on >secret ~* +@all -@admin"}
         if shares_users:  # The second line opens the bus of 0.9.
             directives |= {"cluster_share_users": "yes", "cluster_bus_port_protected_mode": "no"}
-        for _ in range(2 * SHARDS):
+        for _ in range(2 * shards):
             node = Member(cluster=True, password=password, repl_diskless_sync_delay=0, **directives)
             node.sources = sources
             self._stack.callback(node.close)
@@ -73,6 +95,27 @@ class UpgradedCluster(ClusterFixture):
         replica.sources = None
         replica.restart()
         assert replica.info("server")["hashslot_version"] == __version__
+
+    def crash(self, node: Server, *, upgrades: bool = False, torn_bytes: int = 0) -> None:
+        """Kill a node, cut the end off its AOF as a power cut does, start it, and wait for its shard."""
+        assert isinstance(node, Member)
+        node.kill9()
+        incr = max(node.directory.glob("appendonlydir/*.incr.aof"), key=lambda path: int(path.name.split(".")[-3]))
+        os.truncate(incr, incr.stat().st_size - torn_bytes)
+        node.sources = None if upgrades else node.sources
+        node.start()
+        self.settle()
+
+    def settle(self) -> None:
+        """Wait until all nodes serve, and each replica has its link and a complete AOF."""
+
+        def is_settled(node: Server) -> bool:
+            info = node.info()
+            is_rewriting = "1" in (info["aof_rewrite_in_progress"], info["aof_rewrite_scheduled"])
+            return info.get("master_link_status", "up") == "up" and not is_rewriting
+
+        self.wait_ok()
+        eventually(lambda: all(map(is_settled, self.nodes)), ignore=NOT_YET, message="the replicas' syncs")
 
     def upgrade_all(self) -> None:
         with restart_command(self.nodes, self.upgrade) as command:
@@ -97,14 +140,22 @@ class UpgradedCluster(ClusterFixture):
         return "different versions of Hashslot" in done.stdout + done.stderr
 
 
-def _samples(client: RedirectingClient, step: int) -> dict[str, Any]:
-    """Write or read 200 keys of each kind, and return the replies."""
+def _samples(
+    client: RedirectingClient, step: int, kinds: Iterable[str] = SAMPLES, numbers: range = range(200)
+) -> dict[str, Any]:
+    """Write or read keys of each kind, and return the replies."""
     replies = {}
-    for kind, commands in SAMPLES.items():
-        name, *arguments = commands[step]
-        for key in (f"{kind}:{number}" for number in range(200)):
+    for kind in kinds:
+        name, *arguments = SAMPLES[kind][step]
+        for key in (f"{kind}:{number}" for number in numbers):
             replies[key] = client.call(key, name, key, *arguments, slot=key_slot(key.encode()))
     return replies
+
+
+def _lost_writes(client: RedirectingClient, account: Account) -> Iterator[str]:
+    for key, value in account.acknowledged.items():
+        if client.call(key, "GET", key, slot=key_slot(key.encode())) != value.encode():
+            yield f"the acknowledged write of {key} is lost"
 
 
 def _faults_of_the_bus(cluster: UpgradedCluster) -> Iterator[str]:
@@ -150,9 +201,7 @@ def upgrade_ordinary_shards(sources: Path, password: str = "", *, shares_users: 
                 writer.wait_for_writes(500)
             after = _samples(client, READ)
             faults += [f"{key} has changed" for key in before if after[key] != before[key]]
-            for key, value in writer.account.acknowledged.items():
-                if client.call(key, "GET", key, slot=key_slot(key.encode())) != value.encode():
-                    faults.append(f"the acknowledged write of {key} is lost")
+            faults += _lost_writes(client, writer.account)
         if cluster.has_mixed_versions():
             faults.append("doctor finds different versions after the upgrade")
         for node in cluster.nodes:
@@ -170,13 +219,88 @@ def upgrade_ordinary_shards(sources: Path, password: str = "", *, shares_users: 
     return faults
 
 
+def upgrade_through_crashes(sources: Path) -> list[str]:
+    """Upgrade a cluster with AOFs node by node, with a crash at each step, and return the faults."""
+    # With everysec, the former release can lose the writes that wait for an fsync, as Redis does.
+    with UpgradedCluster(sources, appendonly="yes", appendfsync="always") as cluster:
+        cluster.prevent_failovers()
+        for node in cluster.nodes:
+            node.call("CONFIG", "REWRITE")
+            node.keeps_conf = True
+        masters, replicas = cluster.nodes[:SHARDS], cluster.nodes[SHARDS:]
+        ports, keys = [node.port for node in cluster.nodes], (f"written:{number}" for number in range(WRITES_MAX))
+        with contextlib.closing(RedirectingClient(ports)) as client:
+            _samples(client, WRITE)
+            before = _samples(client, READ)
+            with ContinuousWriter(ports, keys, key_slot, pause=0.01) as writer:
+                for number, (master, replica) in enumerate(zip(masters, replicas, strict=True)):
+                    first, second = (master, replica) if number == 1 else (replica, master)
+                    for node, other in ((first, second), (second, first)):
+                        cluster.crash(node)
+                        if number == SHARDS - 1:  # A shutdown leaves an exact record of the AOF's position.
+                            cluster.upgrade(node)
+                        cluster.crash(node, upgrades=True)
+                        cluster.crash(other)
+                        writer.wait_for_writes(50)
+                    cluster.crash(master, torn_bytes=3)  # Only the replica has that write now.
+                writer.wait_for_writes(50)
+            after = _samples(client, READ)
+            faults = [f"{key} has changed" for key in before if after[key] != before[key]]
+            faults += _lost_writes(client, writer.account)
+        faults += [f"{node} has logged an exception" for node in cluster.nodes if "Traceback" in node.log_text()]
+    print(f"with crashes: {writer.account.writes:,} writes, {len(faults)} faults")
+    return faults
+
+
+def open_files_of(sources: Path, name: str, *, has_aof: bool) -> list[str]:
+    """Start this checkout with the directories that another release has left, and return the faults.
+
+    The master is killed if it has an AOF, and shut down otherwise. Each node starts alone, so that no sync helps it.
+    """
+    with UpgradedCluster(sources, shards=1, appendonly="yes" if has_aof else "no") as cluster:
+        master, replica = cluster.nodes
+        kinds = [kind for kind, commands in SAMPLES.items() if master.call("COMMAND", "INFO", commands[WRITE][0])[0]]
+        with contextlib.closing(RedirectingClient([master.port])) as client:
+            _samples(client, WRITE, kinds, range(10))
+            master.call("BGREWRITEAOF" if has_aof else "SAVE")
+            cluster.settle()
+            _samples(client, WRITE, kinds, range(10, 20))
+            before = _samples(client, READ, kinds, range(20))
+        cluster.wait_in_sync()
+        ids = cluster.each(cluster.node_id)
+        replica.stop()
+        master.kill9() if has_aof else master.stop()
+        faults = []
+        for node, node_id in zip(cluster.nodes, ids, strict=True):
+            node.directives["cluster-allow-reads-when-down"] = "yes"
+            cluster.upgrade(node)
+            with node.raw() as connection:
+                connection.call("READONLY")
+                for key, reply in before.items():
+                    command, *arguments = SAMPLES[key.partition(":")[0]][READ]
+                    if connection.ask(command, key, *arguments) != reply:
+                        faults.append(f"{name}: {key} has changed on {node}")
+            if node.call("CLUSTER", "MYID").decode() != node_id or node.call("DBSIZE") != len(before):
+                faults.append(f"{name}: {node} has another id or other keys")
+            node.kill9()
+    print(f"files of {name}, {'AOF' if has_aof else 'snapshot'}: {len(before)} keys, {len(faults)} faults")
+    return faults
+
+
+def open_all_formats() -> Iterator[str]:
+    for commit in FORMATS:
+        with release(commit) as sources:
+            for has_aof in (False, True):
+                yield from open_files_of(sources, commit, has_aof=has_aof)
+
+
 @contextlib.contextmanager
-def last_release() -> Iterator[Path]:
-    """Yield a directory with the sources of the last release."""
+def release(commit: str) -> Iterator[Path]:
+    """Yield a directory with the sources of a commit."""
     with tempfile.TemporaryDirectory(prefix="hashslot-release-") as directory:
-        archive = subprocess.run(["git", "archive", LAST_RELEASE], cwd=REPOSITORY, capture_output=True, check=False)
+        archive = subprocess.run(["git", "archive", commit], cwd=REPOSITORY, capture_output=True, check=False)
         if archive.returncode:
-            sys.exit(f"git cannot supply the commit {LAST_RELEASE}. Use a full clone, or give --from DIR.")
+            sys.exit(f"git cannot supply the commit {commit}. Use a full clone, or give --from DIR.")
         subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
         yield Path(directory)
 
@@ -185,15 +309,21 @@ def main(arguments: list[str]) -> int:
     """Run the upgrades. Return 1 if one has a fault."""
     parser = argparse.ArgumentParser(prog="python -m checks.upgrade", description="Upgrades under checked clients.")
     parser.add_argument("--from", dest="sources", type=Path, metavar="DIR", help="a checkout of another version")
+    parser.add_argument("--only", choices=PARTS, help="run one part (default: all)")
     options = parser.parse_args(arguments)
-    with contextlib.nullcontext(options.sources.resolve()) if options.sources else last_release() as sources:
-        faults = upgrade_ordinary_shards(sources) + upgrade_ordinary_shards(sources, PASSWORD)
-        faults += upgrade_ordinary_shards(sources, PASSWORD, shares_users=True)
+    parts, faults, statuses = [options.only] if options.only else PARTS, list[str](), []
+    with contextlib.nullcontext(options.sources.resolve()) if options.sources else release(LAST_RELEASE) as sources:
+        if "ordinary" in parts:
+            faults += upgrade_ordinary_shards(sources) + upgrade_ordinary_shards(sources, PASSWORD)
+        if "crashes" in parts:
+            faults += upgrade_through_crashes(sources)
+        if "files" in parts:
+            faults += open_all_formats()
         for fault in faults[:10]:
             print(f"  {fault}")
-        durable = ["--upgrade-from", str(sources)]
-        ways = (["--only", "shard-everysec"], ["--only", "shard-none", "--master-first"])
-        statuses = [runs.main([*durable, *way]) for way in ways]
+        if "durable" in parts:
+            ways = (["--only", "shard-everysec"], ["--only", "shard-none", "--master-first"])
+            statuses = [runs.main(["--upgrade-from", str(sources), *way]) for way in ways]
     return int(bool(faults) or any(statuses))
 
 

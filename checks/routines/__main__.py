@@ -1,4 +1,5 @@
-"""An operator's routines on real processes. A routine fails if Hashslot loses a write that redis-server keeps.
+"""An operator's routines on real processes. A routine fails if Hashslot loses a write that redis-server keeps,
+or revives a key that stays deleted there.
 
     python -m checks.routines --minutes 10                      new routines of all scenarios
     python -m checks.routines --scenario operator --seed 7      one routine

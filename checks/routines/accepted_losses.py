@@ -93,6 +93,6 @@ ACCEPTED_LOSSES: Final[Mapping[str, tuple[Callable[[Routine], bool], Callable[[L
 
 
 def accepted_loss_of(loss: Loss) -> str:
-    """Return the name of the rule that explains a loss, or nothing."""
-    rules = ACCEPTED_LOSSES.items()
+    """Return the name of the rule that explains a loss, or nothing. None explains a deleted key that is back."""
+    rules = () if loss.write.is_deleted else ACCEPTED_LOSSES.items()
     return next((name for name, (cause, applies) in rules if cause(loss.routine) and applies(loss)), "")

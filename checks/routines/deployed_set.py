@@ -200,11 +200,6 @@ class DeployedSet(OperatedSet):
         for server in servers:
             server.signal(number)
 
-    def _lose_data_files(self, servers: Sequence[Server]) -> None:
-        for server in servers:
-            (self._directories[server] / "dump.rdb").unlink(missing_ok=True)
-            shutil.rmtree(self._directories[server] / "appendonlydir", ignore_errors=True)
-
     def _try_to_flush(self, servers: Sequence[Server]) -> None:
         """Send FLUSHALL to servers that should be replicas, which refuse it. Otherwise the keys count as lost."""
         for server in servers:
@@ -306,8 +301,6 @@ DEPLOYMENT_STEPS: Final[Mapping[str, Callable[[DeployedSet, Sequence[Server]], N
     **STEPS,
     "stop-with-timeout": DeployedSet._stop_with_timeout,
     "await-exit": DeployedSet._await_exit,
-    "pause-clients": lambda deployed, _: deployed._clients.pause(),
-    "resume-clients": lambda deployed, _: deployed._clients.resume(),
     "sentinel-failover": DeployedSet._fail_over,
     "copy-directory": DeployedSet._copy_directory,
     "declare-restore": DeployedSet._declare_restore,
@@ -319,6 +312,5 @@ DEPLOYMENT_STEPS: Final[Mapping[str, Callable[[DeployedSet, Sequence[Server]], N
     "suspend": partial(DeployedSet._send_signal, number=signal.SIGSTOP),
     "resume": partial(DeployedSet._send_signal, number=signal.SIGCONT),
     "fill-links": DeployedSet._fill_links,
-    "lose-data-files": DeployedSet._lose_data_files,
     "try-to-flush": DeployedSet._try_to_flush,
 }

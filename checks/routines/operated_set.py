@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from checks.routines.clients import LOGIN, Clients, hash_tag
 from checks.routines.outcome import MasterStop, Outcome, Start
-from checks.routines.steps import CRASH_KINDS, STOPS, Routine, Step
+from checks.routines.steps import CRASH_KINDS, POWER_CUT, STANDALONE_TIMEOUT_MS, STOPS, Routine, Step
 from tests.support.clusters import NOT_YET, ClusterFixture
 from tests.support.sentinels import NAME, SentinelGroup
 from tests.support.servers import Kind, OurNode, Server, parse_info
@@ -43,6 +43,7 @@ LINK_MEGABYTES: Final = 12
 """More than the socket buffers of a replication link hold."""
 MANUAL_FAILOVER_SECONDS: Final = 6.0
 REPEAT_SECONDS: Final = 1.0
+TORN_BYTES: Final = 7
 
 
 def perform(kind: Kind, routine: Routine, durations: Sequence[float] = ()) -> Outcome:
@@ -91,6 +92,8 @@ class OperatedSet:
         self._backed_up: set[bytes] = set()
         self._given_up: set[bytes] = set()
         """The keys written between an accident and the restore, which the operator is prepared to lose."""
+        self._synced: dict[Path, bytes] = {}
+        """What a power cut leaves of a master's incr files, and of its record of them."""
         self._starts: list[Start] = []
         self._master_stops: list[MasterStop] = []
         self._clients = self._start_clients()
@@ -132,15 +135,16 @@ class OperatedSet:
         except (*NOT_YET, subprocess.TimeoutExpired) as error:
             place = f"step {len(taken)} has failed" if len(taken) < len(self._routine.steps) else "at the end"
             problem = f"{place}: {str(error).splitlines()[0]}"
-        writes = [each for each in self._clients.writes if each.key not in self._given_up]
-        lost = [] if found is None else [each for each in writes if (each.key in found) == (each.key in self._deleted)]
+        kept = (each for each in self._clients.writes if each.key not in self._given_up)
+        writes = [each._replace(is_deleted=each.key in self._deleted) for each in kept]
+        lost = [] if found is None else [each for each in writes if (each.key in found) == each.is_deleted]
         refusals = self._clients.refusals
         return Outcome(writes, lost, problem, refusals, self._starts, self._master_stops, taken, self._logs())
 
     def _take(self, step: Step, least_seconds: float) -> float:
         """Take a step, and return its duration. It ends with a write, so that clients have seen the step's effect."""
         began, processes = time.monotonic(), [self._numbered[index] for index in step.nodes]
-        is_stop = step.kind in (*STOPS, *CRASH_KINDS)
+        is_stop = step.kind in (*STOPS, *CRASH_KINDS, POWER_CUT)
         if is_stop or step.kind == "start":  # Waiting first keeps a server away for as long as in the slower set.
             time.sleep(least_seconds)
         if is_stop:
@@ -415,6 +419,43 @@ class OperatedSet:
             self._send(masters, ("FLUSHALL",))
             self._deleted = self._keys_written()
 
+    def _delete(self, masters: Sequence[Server]) -> None:
+        """Delete every other key that the shard has acknowledged."""
+        with self._clients.paused():
+            keys = sorted(self._keys_written())[::2]
+            self._send(masters, ("DEL", *keys))
+            self._deleted |= set(keys)
+
+    def _note_synced(self, masters: Sequence[Server]) -> None:
+        (master,), patterns = masters, ("appendonlydir/*.incr.aof", "*.files")
+        with self._clients.paused():
+            self._await_propagation(masters)
+            paths = [path for pattern in patterns for path in self._directories[master].glob(pattern)]
+            self._synced = {path: path.read_bytes() for path in paths}
+
+    def _cut_power(self, masters: Sequence[Server]) -> None:
+        """Kill a master, and undo what it has written since ``note-synced``, but for a torn command."""
+        self._stop_abruptly(masters, None)
+        for path, content in self._synced.items():
+            with path.open("r+b") as file:
+                file.write(content)
+                file.truncate(min(len(content) + TORN_BYTES * (path.suffix == ".aof"), path.stat().st_size))
+
+    def _lose_data_files(self, servers: Sequence[Server]) -> None:
+        for server in servers:
+            (self._directories[server] / "dump.rdb").unlink(missing_ok=True)
+            shutil.rmtree(self._directories[server] / "appendonlydir", ignore_errors=True)
+
+    def _shorten_validity(self, servers: Sequence[Server]) -> None:
+        """Let a replica be too stale for an election after twice the timeout and a second."""
+        timeout_ms = self._routine.scenario.timeout_ms or STANDALONE_TIMEOUT_MS
+        settings = "cluster-node-timeout", timeout_ms, "cluster-replica-validity-factor", 1
+        self._send(servers, ("CONFIG", "SET", *settings, "repl-ping-replica-period", 1), REWRITE)
+
+    def _attach(self, servers: Sequence[Server]) -> None:
+        replica, master = servers
+        self._send([replica], ("REPLICAOF", "127.0.0.1", master.port))
+
     def _back_up(self, masters: Sequence[Server]) -> None:
         (master,) = masters
         with self._clients.paused():
@@ -494,6 +535,16 @@ STEPS: Final[Mapping[str, Action]] = {
     "save-elsewhere": OperatedSet._save_elsewhere,
     "save": _sending(("SAVE",)),
     "flush": OperatedSet._flush,
+    "delete": OperatedSet._delete,
+    "note-synced": OperatedSet._note_synced,
+    POWER_CUT: OperatedSet._cut_power,
+    "lose-data-files": OperatedSet._lose_data_files,
+    "shorten-validity": OperatedSet._shorten_validity,
+    "pause-clients": lambda operated, _processes: operated._clients.pause(),
+    "resume-clients": lambda operated, _processes: operated._clients.resume(),
+    "detach": _sending(("REPLICAOF", "NO", "ONE")),
+    "experiment": _sending(("FLUSHALL",), ("SET", "experiment", 1)),
+    "attach": OperatedSet._attach,
     "back-up": OperatedSet._back_up,
     "put-snapshot-back": OperatedSet._put_snapshot_back,
     "swap-snapshot": OperatedSet._put_snapshot_back,  # The same while the server runs.

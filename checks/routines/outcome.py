@@ -20,6 +20,8 @@ class Write(NamedTuple):
     sent: float
     is_synced: bool = False
     """True if WAITAOF has confirmed that it is on the disks of all servers of the shard."""
+    is_deleted: bool = False
+    """True if the operator has deleted its key since. It then counts as lost if the key is back."""
 
 
 class Start(NamedTuple):

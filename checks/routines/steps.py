@@ -28,6 +28,9 @@ GRACEFUL_STOPS: Final = ("sigterm", "shutdown", "shutdown-save", "shutdown-nosav
 """The stops at which a master can hand over."""
 CRASH_KINDS: Final = ("crash", "crash-with-busy-replicas", "crash-with-full-links")
 """The ways to kill a master amid writes. The last ones are at its replicas, in their sockets, or in its own buffers."""
+POWER_CUT: Final = "kill-and-lose-unsynced"
+STANDALONE_TIMEOUT_MS: Final = 1000
+"""The node timeout outside a cluster, where it decides only when a replica is too stale for a refill."""
 SHORT_PAUSES_MS: Final = (0, 0, 200, 700, 1500)
 """Pauses on both sides of the crash timeout, and below the node timeout."""
 PATIENCE_MS: Final = 800
@@ -162,6 +165,9 @@ class _Author:
             self._restore_in_two_restarts: 1,
             self._flush_without_replicas: bool(self._replicas),
             self._change_program: 3,
+            self._cut_power: 3 * bool(self._replicas),
+            self._restart_beside_stale_replicas: 3 * bool(self._replicas) * (self._scenario.timeout_ms < 5000),
+            self._experiment_on_replica: 4 * bool(self._replicas) * (not self._fails_over),
         }
         change, task = (rng.choices(list(table), list(table.values()))[0] for table in (changes, tasks))
         persistence, waits = self._persistence(), rng.choice(((), ("WAIT",), ("WAITAOF",), ("WAIT", "WAITAOF")))
@@ -169,6 +175,8 @@ class _Author:
             persistence, waits = ("aof",) * self._shape.nodes, rng.choice((waits, ("WAITAOF",)))
         if task == self._crash_under_load:
             persistence = rng.choice((persistence, *((kind,) * self._shape.nodes for kind in ("aof", "synced-aof"))))
+        if task == self._cut_power:
+            change, persistence = list, ("aof",) * self._shape.nodes
         if change == self._move_directory and task in (self._drill, self._roll):
             change = rng.choice((change, self._save_elsewhere))
         changing, stopping, behavior = change(), task(), rng.choice(FAILOVER_BEHAVIORS)
@@ -317,6 +325,27 @@ class _Author:
         master, replicas = self._master, self._replicas
         steps = [self._graceful_stop(*replicas), step("flush", master), self._graceful_stop(master)]
         return [*steps, step("start", master), self._short_pause(), step("start", *replicas)]
+
+    def _cut_power(self) -> list[Step]:
+        """Let the master lose the end of its AOF, after deletions that the rest of the file has."""
+        master = self._master
+        steps = [step("delete", master), step("note-synced", master), wait(500), step(POWER_CUT, master)]
+        return [*steps, self._short_pause(), step("start", master)]
+
+    def _restart_beside_stale_replicas(self) -> list[Step]:
+        """Delete keys long after the replicas have lost their link, and restart the master, perhaps without files."""
+        master, replicas = self._master, self._replicas
+        steps = [step("shorten-validity", *self._servers), step("link-down", *replicas), step("delete", master)]
+        steps += [wait(2 * (self._scenario.timeout_ms or STANDALONE_TIMEOUT_MS) + 3000), self._stop(master)]
+        steps += [step("lose-data-files", master)] * (self._rng.random() < 0.5)
+        return [*steps, step("start", master), self._short_pause(), step("link-up", *replicas)]
+
+    def _experiment_on_replica(self) -> list[Step]:
+        """Detach a replica for a test, and point it back at its master while that is down."""
+        master, replica = self._master, self._replicas[0]
+        steps = [step("pause-clients"), step("save", master), step("detach", replica), step("experiment", replica)]
+        steps += [self._stop(master), step("attach", replica, master), step("start", master)]
+        return [*steps, step("resume-clients")]
 
     def _accident(self) -> list[Step]:
         return [step("back-up", self._master), wait(500), step("flush", self._master), wait(500)]

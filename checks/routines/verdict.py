@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import groupby
+from itertools import groupby, product
 from typing import Final
 
 import attrs
@@ -72,10 +72,17 @@ def judge(routine: Routine, ours: Outcome, *runs: Outcome) -> Verdict:
 
 
 def lost_by_both(routine: Routine, lost: Sequence[Write], runs: Sequence[Outcome]) -> Iterator[Write]:
-    """Yield those of Hashslot's lost writes for which a run of Redis has a like loss."""
-    for run in runs:
-        yield from _in_rollbacks(routine, lost, run)
-        yield from _before_crashes(routine, lost, run)
+    """Yield those of Hashslot's lost writes for which a run of Redis has a like loss.
+
+    A key that Redis lacks is no excuse for a deleted key that is back, nor the reverse.
+    """
+    for run, is_deleted in product(runs, (False, True)):
+        ours, written, theirs = (
+            [write for write in writes if write.is_deleted == is_deleted] for writes in (lost, run.writes, run.lost)
+        )
+        alike = attrs.evolve(run, writes=written, lost=theirs)
+        yield from _in_rollbacks(routine, ours, alike)
+        yield from _before_crashes(routine, ours, alike)
 
 
 def _describe(unexplained: Sequence[Write], runs: Sequence[Outcome]) -> str:
@@ -85,7 +92,9 @@ def _describe(unexplained: Sequence[Write], runs: Sequence[Outcome]) -> str:
         for shard, group in groupby(sorted(places), lambda place: place[0])
     )
     counts = (run.problem or str(sum((write.shard, write.step) in places for write in run.lost)) for run in runs)
-    return f"in {' and '.join(shards)}, the runs of Redis have lost: {', '.join(counts)}"
+    revived = sum(write.is_deleted for write in unexplained)
+    prefix = f"{revived} deleted keys are back; " if revived else ""
+    return f"{prefix}in {' and '.join(shards)}, the runs of Redis have lost: {', '.join(counts)}"
 
 
 def _has_size(ours: int, redis: int) -> bool:

@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -280,3 +281,40 @@ def test_a_replica_logs_what_its_master_sends(master_kind: Kind, replica_kind: K
         replica.start()
         with replica.client() as other:
             assert digest(other) == expected
+
+
+def _aof_with_marks(master: Server) -> tuple[Path, bytes]:
+    """Leave an incr file with a heading, marks and a transaction, whose commands count to three."""
+    with master.raw() as stream, master.raw() as client:
+        stream.send("SYNC")
+        eventually(lambda: master.info("replication")["repl_backlog_active"] == "1")
+        client.call("INCR", "count")
+        client.call("PUBLISH", "channel", "only in the stream")
+        client.call("INCR", "count")
+        client.call("EVAL", "redis.call('INCR', 'count') redis.call('SET', 'other', 1)", 0)
+    master.stop()
+    path = master.directory / "appendonlydir" / "appendonly.aof.1.incr.aof"
+    content = path.read_bytes()
+    assert b"hashslot" in content and b"\r\n@ " in content
+    return path, content
+
+
+@pytest.mark.release
+def test_redis_and_redis_check_aof_read_an_aof_with_marks_that_is_cut_at_any_byte() -> None:
+    with server("ours") as master, server("real") as real:
+        path, content = _aof_with_marks(master)
+        copy = real.directory / "appendonlydir" / path.name
+        shutil.copy(path.with_name("appendonly.aof.1.base.rdb"), copy.parent)
+        for size in range(len(content), 0, -1):
+            kept = content[:size]
+            count = kept.count(b"count\r\n") - (b"count\r\n" in kept.partition(b"MULTI")[2] and b"EXEC\r\n" not in kept)
+            path.write_bytes(kept)
+            words = ["redis-check-aof", "--fix", str(path.with_name("appendonly.aof.manifest"))]
+            assert subprocess.run(words, input=b"y\n", capture_output=True, check=False).returncode == 0, size
+            real.kill9()
+            copy.write_bytes(kept)
+            real.start()
+            assert real.call("INCR", "count") == count + 1, size
+            if b"MULTI" not in kept or b"EXEC\r\n" in kept:  # Redis appends to a torn transaction in its own files too.
+                real.call("DEBUG", "LOADAOF")
+                assert int(real.call("GET", "count")) == count + 1, size

@@ -149,3 +149,11 @@ def test_swapped_roles_excuse_only_what_the_second_stop_endangers(kinds, lost, r
 def test_a_problem_of_redis_excuses_a_problem_but_no_loss(ours, redis, fails) -> None:
     verdict = judge(routine_of(KILL), ours, redis)
     assert (bool(verdict.failure), bool(verdict.undecided)) == (fails, not fails)
+
+
+def test_deleted_key_that_is_back_is_excused_only_by_one_that_is_back_on_redis() -> None:
+    revived = [write._replace(is_deleted=True) for write in writes(0, 5)]
+
+    assert reasons(routine_of(KILL), outcome(revived), outcome(writes(0, 5))) == {ONLY_HERE}
+    assert reasons(routine_of(KILL), outcome(writes(0, 5)), outcome(revived)) == {ONLY_HERE}
+    assert reasons(routine_of(KILL), outcome(revived), outcome(revived)) == {BOTH}

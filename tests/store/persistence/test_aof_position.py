@@ -268,3 +268,17 @@ def test_position_stays_exact_after_a_short_write(
     master.write()
 
     assert master.aof.last_write_ok and master.read() == master.end
+
+
+@pytest.mark.ci
+def test_damaged_marks_raise_nothing(tmp_path: Path) -> None:
+    master, rng = Master(tmp_path), Random(0)
+    _random_history(master, rng)
+    data = master.path.read_bytes()
+
+    for _ in range(300):
+        at = rng.randrange(len(data))
+        master.path.write_bytes(data[:at] + rng.choice((b"", b"9", b"-", b" ", b"\r\n")) + data[at + rng.randrange(3) :])
+
+        position = master.read()
+        assert position is None or position.offset <= position.reach
