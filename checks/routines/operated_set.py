@@ -96,7 +96,7 @@ class OperatedSet:
         """What a power cut leaves of a master's incr files, and of its record of them."""
         self._starts: list[Start] = []
         self._master_stops: list[MasterStop] = []
-        self._clients = self._start_clients()
+        self._clients: Clients = self._start_clients()
         stack.callback(self._clients.stop)
 
     def _cluster(self, kind: Kind) -> ClusterFixture:

@@ -58,7 +58,7 @@ class AofMarks:
         """True if a stream counts the writes. Otherwise the file has a position only at its headings."""
         self._offset = 0
         """The offset at which a reader will find the file to end."""
-        self._heading_due_at = 0
+        self._heading_due_at = self._unmarked_until = 0
         self._has_history = False
         self.base = NONE
         """The fingerprint of the base file. The headings do not count beside a backup that has taken its place."""
@@ -86,21 +86,30 @@ class AofMarks:
     def before_write(self, place: int, length: int, has_select: bool) -> bytes:
         """Return what precedes ``length`` bytes of commands that bring the file up to the present data set."""
         state = self._state
+        # Each event-loop iteration with a write comes here, so the usual case is first, and calls nothing.
+        # The stream of a durable shard has log markers, which are no writes, even if their size happens to match.
+        if place < self._unmarked_until and state.replid == self._replid and state.data_source == self._data_source:
+            if state.master_repl_offset - self._offset == length and not has_select and state.required_replid is None:
+                self._offset += length
+                return b""
+            if not self._is_counted and self._feed.backlog is None:
+                return b""
+        if not length:
+            return b""
         self.ending, self.has_new_history = None, False
         if place >= self._heading_due_at or self.is_outdated or state.master_repl_offset < self._offset:
-            return self._heading(place, length, has_select)
+            heading = self._heading(place, length, has_select)
+            self._unmarked_until = self._heading_due_at
+            return heading
+        self._unmarked_until = self._heading_due_at
         if not self._is_counted:
-            return b""
-        # The stream of a durable shard has log markers, which are no writes, even if their size happens to match.
-        if state.master_repl_offset - self._offset == length and not has_select and state.required_replid is None:
-            self._offset += length
             return b""
         self._offset = max(self._offset, state.last_write.offset)
         return encode_ping(b"%b %d %d %d" % (MARK, length, has_select, self._offset))
 
     def heading_alone(self, place: int) -> bytes:
         """Return a heading for a file that has the whole data set, or nothing if it would add nothing."""
-        ending = self.ending
+        ending, self._unmarked_until = self.ending, 0
         heading = self._heading(place, 0, False)
         self.ending = Position(self._describe()[0], self._data_source)
         if self.ending != ending:

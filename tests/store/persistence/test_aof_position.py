@@ -278,7 +278,9 @@ def test_damaged_marks_raise_nothing(tmp_path: Path) -> None:
 
     for _ in range(300):
         at = rng.randrange(len(data))
-        master.path.write_bytes(data[:at] + rng.choice((b"", b"9", b"-", b" ", b"\r\n")) + data[at + rng.randrange(3) :])
+        master.path.write_bytes(
+            data[:at] + rng.choice((b"", b"9", b"-", b" ", b"\r\n")) + data[at + rng.randrange(3) :]
+        )
 
         position = master.read()
         assert position is None or position.offset <= position.reach
