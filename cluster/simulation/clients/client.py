@@ -144,15 +144,18 @@ class Client:
             self._checker.unanswered(attempt) if is_undecided else self._checker.refused(attempt)
             return self._retry(errors[0])
 
-        def send() -> None:
-            connection = self._send(write.commands if write.passes else _atomic(write.commands), on_outcome)
+        def send(own: Connection | None = None) -> None:
+            connection = self._send(write.commands if write.passes else _atomic(write.commands), on_outcome, own)
             if self._rng.random() < PING_SHARE:
                 connection.send([["PING"]], lambda _replies: None)
 
         if write.waiter:
             second = self._connect(self._node, self._port)
             self._send([list(write.waiter)], lambda outcome: on_outcome(outcome, write.entries[1:]), second)
-            self._world.scheduler.after(0, send)  # The node must accept that connection first, or nothing waits.
+            # The node must accept that connection first, or nothing waits. If it restarts meanwhile, a new connection
+            # would write to a value that the client has not read.
+            first = self._connections[self._node, self._port]
+            self._world.scheduler.after(0, lambda: send(first))
         else:
             send()
         if self._rng.random() < CONCURRENT_READ_SHARE:
