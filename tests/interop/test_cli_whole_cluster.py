@@ -50,7 +50,7 @@ def test_the_advice_repairs_the_cluster_and_a_stop_keeps_all() -> None:
         assert len(found) == 5  # Also the unsaved settings of both Hashslot nodes.
         for finding in found:
             for command in finding["commands"]:
-                repair(command)
+                repair(f"{command} --yes" if " copy-config " in command else command)
         assert differences(cluster) == []
         assert ours.call("AUTH", "app$1", "secret") == b"OK"
         assert "user app$1 on" in (ours.directory / "redis.conf").read_text()
