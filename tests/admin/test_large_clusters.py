@@ -187,7 +187,7 @@ def test_watch_shows_one_failure_among_many_shards() -> None:
     poller.poll()
     poller.poll()
     _heading, first, second, *_ = node_table(poller.model.picture, 100, 10)
-    assert "10.0.0.1:17 " in first[1][0] and "10.0.0.1:5 " in second[1][0]
+    assert "10.0.0.1:17 " in first[2][0] and "10.0.0.1:5 " in second[2][0]
     assert [text for text, _style in slot_map(poller.model.picture, 2, 1)[0]] == [" ", "×"]
 
 
