@@ -212,6 +212,16 @@ def test_busy_replica_with_unread_writes_is_awaited_for_ten_seconds(busy_ms: int
     assert numbers_on(shard.master, SLOT) == numbers
 
 
+@pytest.mark.parametrize("after_ms", range(2, 10))
+def test_reset_of_a_question_does_not_make_a_master_with_an_aof_skip_its_replica(after_ms: int) -> None:
+    shard = Shard("plain", "aof", appendfsync="no")
+    shard.write()
+
+    perform(shard.world, f"lose-unsynced node0; start node0; wait {after_ms}; reset-links node0 data")
+
+    shard.assert_all_have([0])
+
+
 def start_slow_download(shard: Shard, source: Node) -> None:
     source.child_ms = 5000
     shard.master.start()

@@ -216,13 +216,10 @@ class Refill:
         reports: dict[Address, Report] = {}
 
         async def ask(address: Address) -> None:
-            if address in search.silent:
-                return
-            has_login = self._may_log_in(address)
-            with contextlib.suppress(OSError, ValueError), await self._open(address) as link:
-                report = await self._report_of(link)
-                awaits_call = report.is_refused and not has_login
-                reports[address] = report._replace(has_called=address in self._callers, awaits_call=awaits_call)
+            for _attempt in range(0 if address in search.silent else 2):  # A reset does not show that it is absent.
+                with contextlib.suppress(OSError, ValueError):
+                    reports[address] = await self._ask(address)
+                    break
             if suffice(reports):
                 nursery.cancel_scope.cancel()
 
@@ -235,6 +232,13 @@ class Refill:
                 for address in others:
                     nursery.start_soon(ask, address)
         return {address: reports[address] for address in (*addresses, *others) if address in reports}
+
+    async def _ask(self, address: Address) -> Report:
+        """Raises OSError and ValueError."""
+        has_login = self._may_log_in(address)
+        with await self._open(address) as link:
+            report = await self._report_of(link)
+        return report._replace(has_called=address in self._callers, awaits_call=report.is_refused and not has_login)
 
     async def _report_of(self, link: PeerConnection) -> Report:
         (reply,) = await link.ask((b"REPLCONF", b"REFILL", b"STATUS"))
