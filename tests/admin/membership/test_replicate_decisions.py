@@ -307,7 +307,7 @@ def test_replicate_never_empties_the_only_copy_of_a_write(row: Row) -> None:
         on("E", info=HASHSLOT),
         typed(K1, "list"),
         typed(K0, "MBbloom--"),
-        says="{06S} has a type that Hashslot lacks",
+        says="{06S} is an array or has another type that Hashslot lacks",
     ),
     succeeds(
         "module without values",
