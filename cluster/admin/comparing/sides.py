@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol, TypeAlias, cast
 
 from cluster.admin.address import Address
 from cluster.admin.comparing.lookups import Replies, look_up, receive, send
-from cluster.admin.connection import call, exchange, is_error
+from cluster.admin.connection import call, exchange
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.loading.key_loader import GUESSED_BYTES, bounded
 from cluster.admin.loading.key_names import KeyNames
@@ -21,6 +21,7 @@ from cluster.admin.nodes.databases import databases_in
 from cluster.admin.nodes.node_config import read_libraries_if_any, text_of
 from cluster.admin.nodes.versions import release
 from cluster.base.clock import unix_ms
+from cluster.slots.hashing import key_slot
 
 State: TypeAlias = tuple[bytes | None, int]
 """The replies to DUMP and PEXPIRETIME."""
@@ -74,9 +75,9 @@ class Servers:
             require_data_server(node)
         self._has_deadlines = all(release(node.info) >= (7, 0) for node in self.surveys)
         self._only_database = only_database
-        self._has_database: dict[int, bool] = {0: True}
+        self._without_database: dict[int, set[Address]] = {0: set()}
         self._tells_sizes = True
-        if only_database and not self._has(only_database):
+        if only_database and len(self._without(only_database)) == len(nodes):
             raise Refused(f"[ERR] {self.name} has no database {only_database}.")
         self.key_count = sum(count for node in self.surveys for count in self._databases(node).values())
 
@@ -87,18 +88,22 @@ class Servers:
     def _index(self, database: int) -> int:
         return self._only_database or database
 
-    def _has(self, index: int) -> bool:
-        """Return whether the servers have a database. Redis Cluster has only database 0."""
-        if index not in self._has_database:
-            with contextlib.closing(self.router.new_link(self.surveys[0].address)) as link:
-                reply = exchange(link, "SELECT", index)
-            self._has_database[index] = not any(is_error(reply, text) for text in _NO_DATABASE)
-        return self._has_database[index]
+    def _without(self, index: int) -> set[Address]:
+        """Return the nodes that lack a database. A node of Redis Cluster has only database 0, unlike its peers."""
+        if index not in self._without_database:
+            self._without_database[index] = set()
+            for node in self.surveys:
+                with contextlib.closing(self.router.new_link(node.address)) as link:
+                    if str(exchange(link, "SELECT", index)).startswith(_NO_DATABASE):
+                        self._without_database[index].add(node.address)
+        return self._without_database[index]
 
     def names(self) -> Iterator[tuple[int, list[bytes]]]:
         """Yield the names of all keys in batches, each with its database. A key can come twice."""
         for node in self.surveys:
             for database in self._databases(node):
+                if node.address in self._without(self._index(database)):
+                    continue
                 for keys in filter(None, scan(self.router, node.address, self._index(database))):
                     yield database, list(dict.fromkeys(keys))
 
@@ -128,12 +133,14 @@ class Servers:
         if_absent: tuple[object, ...],
         meanwhile: Work | None = None,
     ) -> Replies:
-        if self._has(index := self._index(database)):
-            found = self._look_up(index, verbs, keys, meanwhile)
-            return found if len(found) == len(keys) else dict.fromkeys(keys, if_absent) | found
-        if meanwhile is not None:
+        asked = keys
+        if without := self._without(index := self._index(database)):
+            owners, has_some = self.router.owners, len(without) < len(self.surveys)
+            asked = [key for key in keys if has_some and owners[key_slot(key)] not in without]
+        found = self._look_up(index, verbs, asked, meanwhile) if asked else {}
+        if not asked and meanwhile is not None:
             meanwhile()
-        return dict.fromkeys(keys, if_absent)
+        return found if len(found) == len(keys) else dict.fromkeys(keys, if_absent) | found
 
     def _look_up(self, index: int, verbs: Sequence[Command], keys: Sequence[bytes], meanwhile: Work | None) -> Replies:
         return look_up(self.router, index, verbs, keys, meanwhile)

@@ -124,6 +124,8 @@ def _weaker_settings(context: Context, old: ClusterNode, new: ClusterNode) -> di
     """Return a description of each directive with which ``new`` loses data or results. Warn of other differences."""
     before, after = _settings_to_compare(context, old, new)
     known = [setting.name for setting in SETTINGS if setting.name in before and setting.name in after]
+    has_databases = has_plain_port(read_info(old.link))  # Otherwise cluster-databases counts.
+    known = [name for name in known if name != "databases" or has_databases]
     differing = [name for name in known if comparable(name, before[name]) != comparable(name, after[name])]
     weaker = {
         name: f"has {name} '{after[name]}' instead of '{before[name]}'"

@@ -80,6 +80,20 @@ def test_compare_takes_a_backup_on_either_side(servers, tmp_path: Path) -> None:
     assert differences(server, backup / "shard-1.rdb") == {("a", "value"), ("b", "extra"), ("d", "missing")}
 
 
+def test_database_that_only_some_masters_have_is_compared(servers) -> None:
+    server = servers[0]
+    with ClusterFixture(masters=2) as cluster:
+        second = cluster.prevent_failovers().master_of(key_slot(b"a"))
+        second.stop()
+        second.directives["cluster-databases"] = 2
+        second.start()
+        cluster.wait_ok()
+        run(second, [("SELECT", 1), ("SET", "a", 1)])
+        run(server, [("SELECT", 1), ("MSET", "a", 1, "b", 2)])
+
+        assert differences(server, cluster.nodes[0]) == {("b", "missing")}
+
+
 def test_library_that_one_master_lacks_is_a_difference(servers) -> None:
     server, _, cluster = servers
     for node in (server, cluster.nodes[0]):
