@@ -20,7 +20,7 @@ from cluster.admin.membership.additions import add_node
 from cluster.admin.membership.data_checks import require_no_sole_writes
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.indexes import read_indexes
-from cluster.admin.nodes.node_config import save_changes
+from cluster.admin.nodes.saving import save_changes
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view
 from cluster.admin.slots import migration_checks
 from cluster.admin.slots.key_migration import MigrationOptions
