@@ -4,7 +4,8 @@
     python -m checks.follower_cost --kind ours --writes 10000000
 
 A master with a replica gets the same writes twice, without and with a follower. Each is a SET of one of 100,000 keys to
-64 random hexadecimal digits, in pipelines of 100. Times are CPU seconds, user and system.
+64 random hexadecimal digits, in pipelines of 100. Times are CPU seconds, user and system. The limit of the replay is
+for the compiled build, which HASHSLOT_PACKAGE selects.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from cluster.admin.continuous.replay import Replayer
 from cluster.base.native.kernel import bulk_array
 from tests.support.followers import Follower
 from tests.support.replication import follow, in_sync
-from tests.support.servers import Server, make_server
+from tests.support.servers import Server, make_server, package_path
 
 FOLLOWER_S_MAX: Final = 1.5
 FOLLOWER_MB_MAX: Final = 60
@@ -66,6 +67,7 @@ def _replay_s(directory: Path) -> float:
     point = find_point(archive, catalog := archive.read_catalog(), None)
     route = catalog.route(point.positions[0])
     assert route is not None
+    sys.path[:0] = package_path().split(os.pathsep)  # The temporary server takes this path.
     with contextlib.closing(Replayer(str(directory.parent))) as replayer:
         data = replay_input(archive, route, lambda _size: None)
         replayer.replay(data, point.shards[0].compat_mode, str(directory.with_name("replayed.rdb")))

@@ -117,6 +117,11 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         _check("routines", f"routines --minutes {2 * minutes:g} --seed {seed}"),  # Routines mostly wait.
         _check("chaos", f"chaos --minutes {minutes:g} --seed {seed} --only {_CHAOS_SETUPS}"),
         _check("backups", "backups"),
+        Step(
+            "follower-cost",
+            f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTHON} -m checks.follower_cost",
+            ("checks/follower_cost.py",),
+        ),
         _check("compare", "compare"),
         Step("cli-faults", f"{_WITH_WHEEL}{cli_faults} --seed {seed}", ("checks/tool_faults",)),
         _check("rolling-restart", f"rolling_restart --seed {seed}"),

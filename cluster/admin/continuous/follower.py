@@ -47,6 +47,8 @@ _PENDING_MAX: Final = 100_000
 _DAY_MS: Final = 86_400_000
 _DENIALS: Final = ("NOPERM", "NOAUTH", "WRONGPASS", "ERR unknown command")
 _DISK: Final = "disk"
+_DIRECTORY: Final = "directory"
+_LAG_MS: Final = 20_000
 _SMALL_BACKLOG_BYTES: Final = 64 << 20
 
 
@@ -98,7 +100,7 @@ class Follower:
         """The points that the streams have not reached yet."""
         self._usable: Point | None = None
         self._reported_unix_ms = 0
-        """The time of the last usable point before which no command is known to fail in a replay."""
+        """The time of the last usable point that was recorded while nothing was failing."""
         self._unknown: dict[str, Position] = {}
         """The commands that a replay lacks, each with a position behind its first use since the last base."""
         self._users = None if with_users else Users()
@@ -175,6 +177,9 @@ class Follower:
         if self._journal.append(point):
             self._pending.append(point)
             self._confirm_points()
+        if self._pending:
+            text = "The streams do not reach the restore points: a base is pending, or a stream is behind."
+            self._journal.lasting("lag", text, after_ms=_LAG_MS)
 
     def _read_users(self, point: Point) -> None:
         links = {str(link.address): link for link in self._survey.links.connected()}
@@ -202,8 +207,9 @@ class Follower:
         if self._usable is None:
             self._journal.say(f"The first restore point is {time_text(point.ended_ms)}.")
         self._usable = point
+        self._journal.resolved("lag", "The streams reach the restore points again.")
         self._journal.resolved(_DISK, "The disk works again.")
-        if not self._unknown:
+        if not self._journal.failures:
             self._reported_unix_ms = point.ended_ms
 
     # Streams
@@ -216,8 +222,9 @@ class Follower:
                 self._catalog.add(branch)
             free_bytes = MACHINE.files.free_bytes(self._archive.path)
         except OSError as error:
-            self._disk_has_failed(error)
+            self._disk_has_failed(_DIRECTORY, error)
             return True
+        self._journal.resolved(_DIRECTORY, "")
         recordings = [(recorder.state, recorder) for recorder in self._recorders]
         orders = self._steering.decide(
             Situation(
@@ -294,7 +301,7 @@ class Follower:
         if isinstance(failure, OSError) or (failure and (is_brief or not recorder.has_stream)):
             self._steering.note_failure(source.replid, self._context.now_ms())
         if isinstance(failure, OSError):
-            self._disk_has_failed(failure)
+            self._disk_has_failed(_DISK, failure)
         elif isinstance(failure, AdminError):
             is_denied = isinstance(failure, ReplyError) and failure.text.startswith(_DENIALS)
             if is_denied and self._usable is None:
@@ -305,8 +312,8 @@ class Follower:
         elif failure is not None:
             raise failure
 
-    def _disk_has_failed(self, error: OSError) -> None:
-        self._journal.failing(_DISK, f"Cannot write to {self._archive.path}: {error.strerror}.")
+    def _disk_has_failed(self, key: str, error: OSError) -> None:
+        self._journal.failing(key, f"Cannot write to {self._archive.path}: {error.strerror}.")
 
     # Commands that a replay lacks
 

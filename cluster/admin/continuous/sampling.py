@@ -12,11 +12,25 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from typing import Final
 
 from cluster.admin.backups.plan import InconsistentState, MasterState, plan_shards
-from cluster.admin.continuous.points import Shard
+from cluster.admin.continuous.points import Point, Shard
 from cluster.admin.nodes.versions import release, version_text
 from cluster.base.compat.table import REDIS_7_0, REDIS_8_0, VALKEY_9_1
+
+WINDOW_MS_MAX: Final = 1000
+
+
+def point_of(began_ms: int, ended_ms: int, states: Sequence[MasterState], later: Sequence[MasterState]) -> Point:
+    """Return the point of some answers, if they have come within a short time.
+
+    A follower that is suspended for a minute between two answers would otherwise give an old position a new time.
+    """
+    shards, offsets = sample(states, later)
+    if not 0 <= ended_ms - began_ms <= WINDOW_MS_MAX:
+        raise InconsistentState(f"the masters have not answered within {WINDOW_MS_MAX} ms")
+    return Point(began_ms, ended_ms, shards, offsets)
 
 
 def targets_of(states: Iterable[MasterState]) -> set[str]:

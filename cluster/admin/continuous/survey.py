@@ -128,7 +128,7 @@ class ClusterSurvey(Survey):
                 raise InconsistentState(f"the slots of {changing[0]} are changing")
             if promoted := [address for address, info in replicas.items() if info.get("role") == "master"]:
                 raise InconsistentState(f"{promoted[0]} has become a master")
-            observation = Observation(nodes, Point(began_ms, ended_ms, *sampling.sample(masters, later)))
+            observation = Observation(nodes, sampling.point_of(began_ms, ended_ms, masters, later))
         except InconsistentState as failure:
             answering = {node.address for node in nodes}
             owners = (self._addresses[node_id] for node_id in sorted(self._owners & self._addresses.keys()))
@@ -210,8 +210,8 @@ class StandaloneSurvey(Survey):
                 raise InconsistentState(self._silence_of(master))
             if (promoted := standalone.successors(self._replid, infos)) and self._has_sentinels():
                 raise InconsistentState(f"both {master} and its former replica {promoted[0]} are masters")
-            shards = sampling.sample([MasterState(master, infos[master], ())], ())
-            observation = Observation(nodes, Point(began_ms, ended_ms, *shards))
+            state = MasterState(master, infos[master], ())
+            observation = Observation(nodes, sampling.point_of(began_ms, ended_ms, [state], ()))
         except InconsistentState as failure:
             observation = Observation(nodes, None, str(failure))
         self._master = self._newly_named() or standalone.next_master(master, self._replid, infos)

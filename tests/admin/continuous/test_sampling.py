@@ -6,7 +6,7 @@ import pytest
 
 from cluster.admin.address import Address
 from cluster.admin.backups.plan import InconsistentState, MasterState
-from cluster.admin.continuous.sampling import compat_mode_for, sample, targets_of
+from cluster.admin.continuous.sampling import compat_mode_for, point_of, sample, targets_of
 from cluster.admin.continuous.standalone import next_master
 from cluster.admin.nodes.node_table import parse_nodes
 
@@ -73,6 +73,15 @@ def test_masters_that_exchange_slots_are_each_asked_after_the_other() -> None:
 def test_no_point_unless_each_slot_has_exactly_one_owner_with_its_keys(first, later, reason: str) -> None:
     with pytest.raises(InconsistentState, match=reason):
         sample(first, later)
+
+
+@pytest.mark.parametrize("ended_ms", [4999, 6001], ids=["the clock went back", "the follower was suspended"])
+def test_no_point_with_a_window_of_more_than_a_second(ended_ms: int) -> None:
+    states = [answer("a", 7, a="0-16383")]
+
+    assert point_of(5000, 6000, states, []).offsets == (7,)
+    with pytest.raises(InconsistentState, match="within 1000 ms"):
+        point_of(5000, ended_ms, states, [])
 
 
 @pytest.mark.parametrize(
