@@ -18,6 +18,7 @@ import resource
 import socket
 import sys
 import tempfile
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
@@ -94,13 +95,14 @@ def main(argv: Sequence[str] | None = None) -> int:
         in_sync(master, replica)
         with Follower(master.address, directory) as follower:
             follower.await_point()
-            start_s = _cpu_s(follower.process.pid)
+            start_s, began = _cpu_s(follower.process.pid), time.monotonic()
             followed_s = _replica_s_for_writes(master, replica, pipelines, options.writes)
             follower.await_point()
             follower_s, follower_mb = _cpu_s(follower.process.pid) - start_s, _peak_mb(follower.process.pid)
+            elapsed_s = time.monotonic() - began
             assert follower.stop() == 0
         stored_mb = sum(path.stat().st_size for path in directory.glob("streams/*")) / 1e6
-        print(f"Follower: {follower_s:.2f} s after {start_s:.2f} s for its start, {follower_mb:.0f} MB")
+        print(f"Follower: {follower_s:.2f} s in {elapsed_s:.0f} s, {start_s:.2f} s for its start, {follower_mb:.0f} MB")
         print(f"Replica: {followed_s:.2f} s, and {alone_s:.2f} s without a follower")
         print(f"Stored: {stored_mb:.0f} MB of {len(writes[0]) * options.writes / 1e6:.0f} MB", flush=True)
         replay_s = _replay_s(directory)

@@ -38,7 +38,7 @@ from cluster.base.machine import MACHINE
 POINT_MS: Final = 1000
 _RETRY_MS: Final = 200
 """The time between two attempts while there is no point, or a shard is not recorded."""
-_WAKE_S: Final = 0.05
+_WAKE_S: Final = 0.1
 _USERS_MS: Final = 5000
 _METRICS_MS: Final = 15_000
 _LAST_POINT_MS: Final = 2500

@@ -27,8 +27,11 @@ from cluster.admin.nodes.versions import is_valkey
 SEGMENT_BYTES: Final = 64 << 20
 SYNC_MS: Final = 1000
 _FRAME_BYTES: Final = 1 << 20
-_PAUSE_S: Final = 0.02
-"""The stream collects in the kernel meanwhile. Reading each write as it comes would cost both sides much CPU time."""
+_PAUSES_S: Final = (0.002, 0.016, 0.1)
+"""The pauses after a large read, in which the stream collects in the kernel.
+
+Reading each write as it comes would cost much CPU time, and long pauses under load would limit the throughput.
+"""
 _BUSY_BYTES: Final = 64 << 10
 
 
@@ -135,7 +138,7 @@ class Recorder:
             link.send("PSYNC", "?", -1)
 
     def _copy(self, link: Connection, data: bytes, *, acknowledges: bool) -> None:
-        pending, due_ms = bytearray(data), 0
+        pending, due_ms, small_reads = bytearray(data), 0, 0
         try:
             while True:
                 is_last = self.is_stopping
@@ -153,8 +156,9 @@ class Recorder:
                 self.state = Recording(self.start, position, is_syncing=False)
                 if is_last:
                     break
-                if len(data) < _BUSY_BYTES:
-                    self._context.sleep_s(_PAUSE_S)
+                small_reads = small_reads + 1 if len(data) < _BUSY_BYTES else 0
+                if small_reads:
+                    self._context.sleep_s(_PAUSES_S[min(small_reads, len(_PAUSES_S)) - 1])
         except ConnectionLost:
             self._write(pending)
             raise
