@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.certificates import shared_certificates, tls_server
+from tests.support.clusters import ClusterFixture
 from tests.support.followers import Follower, now_ms
 from tests.support.processes import require_linux
 from tests.support.replication import follow, in_sync
@@ -43,7 +44,7 @@ def test_find_and_at_bring_back_deleted_keys_and_the_follower_survives_its_crash
         with master.raw() as client:
             client.call("MSET", "order:1", "a", "order:2", "b", "other", "c")
             client.call("SELECT", 3)
-            client.call("SET", "order:3", "kept", "PX", 60_000)
+            client.call("SET", "order:3", "kept", "EX", 3600)
             client.call("ACL", "SETUSER", "app", "on", ">secret", "~*", "+get")
         follower.kill9()
         follower.start()
@@ -225,3 +226,17 @@ def test_options_that_do_not_go_together_are_refused(words: str, error: str, tmp
     result = hashslot_cli(*words.replace("DIR", str(tmp_path)).split())
 
     assert (result.returncode, error in result.stderr) == (1, True)
+
+
+def test_functions_documents_and_indexes_of_a_cluster_come_back_from_the_stream(store: Path, target: Server) -> None:
+    library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)"
+    with ClusterFixture(1, **AT_ONCE) as cluster, Follower(cluster.nodes[0].address, store) as follower:
+        follower.await_point()
+        cluster.nodes[0].call("FUNCTION", "LOAD", library)
+        cluster.nodes[0].call("FT.CREATE", "index", "ON", "JSON", "SCHEMA", "$.n", "AS", "n", "NUMERIC")
+        cluster.nodes[0].call("JSON.SET", "document", "$", '{"n":7}')
+
+        assert follower.restore(target.address, follower.await_point())["ok"]
+
+    assert target.call("FCALL", "one", 0) == 1
+    assert target.call("FT.SEARCH", "index", "@n:[7 7]", "NOCONTENT") == [1, b"document"]
