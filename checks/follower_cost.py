@@ -4,7 +4,7 @@
     python -m checks.follower_cost --kind ours --writes 10000000
 
 A master with a replica gets the same writes twice, without and with a follower. Each is a SET of one of 100,000 keys to
-64 random hexadecimal digits, in pipelines of 100. Times are CPU seconds, user and system. The limit of the replay is
+64 random hexadecimal digits, in pipelines of 1,000. Times are CPU seconds, user and system. The limit of the replay is
 for the compiled build, which HASHSLOT_PACKAGE selects.
 """
 
@@ -36,7 +36,7 @@ FOLLOWER_MB_MAX: Final = 60
 REPLAY_S_MAX: Final = 3.5
 REPLICA_SHARE_MAX: Final = 0.15
 _KEYS: Final = 100_000
-_PIPELINE: Final = 100
+_PIPELINE: Final = 1000
 
 
 def _cpu_s(pid: int) -> float:
