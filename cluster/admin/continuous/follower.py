@@ -19,18 +19,20 @@ from cluster.admin.amounts import short_bytes
 from cluster.admin.backups.point_in_time import cause_of
 from cluster.admin.backups.users import read_users_of
 from cluster.admin.cli_context import Context
+from cluster.admin.connection import Link, call, call_text, info_field
 from cluster.admin.continuous import unknown_commands
 from cluster.admin.continuous.archive import PointLog, WritableArchive
 from cluster.admin.continuous.catalog import Base, Position, Segment
 from cluster.admin.continuous.journal import Journal
-from cluster.admin.continuous.points import Point, Users
+from cluster.admin.continuous.links import ANSWER_TIMEOUT_S
+from cluster.admin.continuous.points import Indexes, Point, Users
 from cluster.admin.continuous.pruning import Pruner
 from cluster.admin.continuous.recorder import Ended, Event, Forked, NewCommand, Recorder, Stored
 from cluster.admin.continuous.steering import Kind, Node, Situation, Start, Steering, new_branches
 from cluster.admin.continuous.survey import Observation, Survey, open_survey
 from cluster.admin.continuous.times import time_text
-from cluster.admin.errors import AdminError, NodeError, Refused, ReplyError
-from cluster.admin.nodes.versions import hashslot_release
+from cluster.admin.errors import AdminError, ConnectionLost, NodeError, Refused, ReplyError
+from cluster.admin.nodes.versions import hashslot_release, is_hashslot
 from cluster.admin.printable import printable_name
 from cluster.base.clock import unix_ms
 from cluster.base.machine import MACHINE
@@ -173,7 +175,7 @@ class Follower:
             self._journal.lasting("point", f"There is no restore point: {observation.problem or 'users are unknown'}.")
             return
         self._journal.resolved("point", "Restore points are recorded again.")
-        point = point._replace(users=self._users)
+        point = point._replace(users=self._users, indexes=self._read_indexes(point, observation.nodes))
         if self._journal.append(point):
             self._pending.append(point)
             self._confirm_points()
@@ -196,6 +198,21 @@ class Follower:
             self._journal.lasting("users", text, after_ms=_USERS_MS // 2)
         else:
             self._journal.resolved("users", "All users are saved again.")
+
+    def _read_indexes(self, point: Point, nodes: Sequence[Node]) -> Indexes | None:
+        master = next(node for node in nodes if str(node.address) == point.shards[0].address)
+        if not (point.shards[0].node_id and is_hashslot(master.info)):
+            return None
+        try:
+            commands = _index_commands(self._survey.links.link(master.address))
+        except AdminError as failure:
+            if isinstance(failure, ConnectionLost):
+                self._survey.links.drop(failure)
+            reason = cause_of(failure).removeprefix("[ERR] ").removesuffix(".")
+            self._journal.lasting("indexes", f"The search indexes are left out: {reason}.")
+            return Indexes(left_out=reason)
+        self._journal.resolved("indexes", "The search indexes are saved again.")
+        return Indexes(tuple(tuple(word.decode("utf-8", "surrogateescape") for word in words) for words in commands))
 
     def _confirm_points(self) -> None:
         """Find the newest usable point. The pending ones before it no longer matter."""
@@ -362,6 +379,14 @@ class Follower:
         if self._reported_unix_ms and self._is_due("metrics", _METRICS_MS):
             with contextlib.suppress(OSError):
                 self._archive.write_metrics(_metrics_text(self._reported_unix_ms))
+
+
+def _index_commands(link: Link | None) -> list[list[bytes]]:
+    """Return the definitions of a node. One without indexes is not asked, or it would load the code for search."""
+    if link is None:
+        raise Refused("[ERR] The master does not answer.")
+    count = info_field(call_text(link, "INFO", "search", timeout_s=ANSWER_TIMEOUT_S), "search_number_of_indexes")
+    return [] if count == "0" else list(call(link, "FT._DEFINITIONS", timeout_s=ANSWER_TIMEOUT_S))
 
 
 def _metrics_text(point_unix_ms: int) -> str:

@@ -43,6 +43,14 @@ class Users:
     left_out: Mapping[str, str] = attrs.field(factory=dict)
 
 
+@attrs.frozen
+class Indexes:
+    """The search indexes of a Hashslot cluster, which travel on its bus and are therefore not in the stream."""
+
+    commands: tuple[tuple[str, ...], ...] = ()
+    left_out: str = ""  # Why they could not be read.
+
+
 class Point(NamedTuple):
     """The data of all writes that were acknowledged before ``began_ms``, and of none sent after ``ended_ms``."""
 
@@ -51,6 +59,7 @@ class Point(NamedTuple):
     shards: tuple[Shard, ...]
     offsets: tuple[int, ...]
     users: Users = Users()
+    indexes: Indexes | None = None  # None: the stream has them.
 
     @property
     def positions(self) -> list[Position]:
@@ -77,7 +86,7 @@ def time_of(record: Record) -> int:
 
 
 def encode(record: Record, previous: Point | None) -> bytes:
-    """Return the lines of a record. Shards and users are left out if the file's ``previous`` point has the same."""
+    """Return the lines of a record. All that is as in the file's ``previous`` point is left out."""
     if isinstance(record, Note):
         return _line({"note": attrs.asdict(record)})
     lines = []
@@ -85,6 +94,8 @@ def encode(record: Record, previous: Point | None) -> bytes:
         lines.append(_line({"shards": [attrs.asdict(shard) for shard in record.shards]}))
     if previous is None or previous.users != record.users:
         lines.append(_line({"users": attrs.asdict(record.users)}))
+    if (previous and previous.indexes) != record.indexes:
+        lines.append(_line({"indexes": record.indexes and attrs.asdict(record.indexes)}))
     return b"".join([*lines, _line([record.began_ms, record.ended_ms, *record.offsets])])
 
 
@@ -96,18 +107,21 @@ def decode(text: bytes) -> Iterator[Record]:
     """Yield the records of a file. Raises ValueError."""
     shards: tuple[Shard, ...] = ()
     users = Users()
+    indexes: Indexes | None = None
     for line in text.splitlines():
         if line.startswith(b"["):
             numbers = msgspec.json.decode(line, type=tuple[int, ...])
             if not shards or len(numbers) != 2 + len(shards):
                 raise ValueError("a restore point does not match its shards")
-            yield Point(numbers[0], numbers[1], shards, numbers[2:], users)
+            yield Point(numbers[0], numbers[1], shards, numbers[2:], users, indexes)
             continue
         match json.loads(line):
             case {"shards": fields}:
                 shards = msgspec.convert(fields, tuple[Shard, ...])
             case {"users": fields}:
                 users = msgspec.convert(fields, Users)
+            case {"indexes": fields}:
+                indexes = fields and msgspec.convert(fields, Indexes)
             case {"note": fields}:
                 yield msgspec.convert(fields, Note)
 

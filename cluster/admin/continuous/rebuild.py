@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import hashlib
+import itertools
 import os
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
@@ -24,13 +25,16 @@ from cluster.admin.console import Console
 from cluster.admin.continuous import replay
 from cluster.admin.continuous.archive import Archive, Damaged
 from cluster.admin.continuous.catalog import Catalog, Position, Route
-from cluster.admin.continuous.points import GAP_MS, Choice, Point, Record, Shard, choose
+from cluster.admin.continuous.points import GAP_MS, Choice, Indexes, Point, Record, Shard, choose
 from cluster.admin.continuous.times import time_text
 from cluster.admin.errors import Refused, refusing_os_errors
 from cluster.admin.interrupt import interrupted_by_signals
 from cluster.admin.printable import printable_name
 from cluster.base.machine import MACHINE
+from cluster.base.native.kernel import bulk_array
 from cluster.base.shell_commands import as_argument, cli_command
+from cluster.store.persistence.rdb_imports import INDEXES_FIELD
+from cluster.store.persistence.snapshot import encode_indexes
 
 _END_OF_TIME_MS: Final = 1 << 61
 _NOTES_MAX: Final = 5
@@ -51,6 +55,8 @@ def rebuilt(console: Console, path: str, at_ms: int | None, *, with_users: bool)
                 _write_backup(console, archive, catalog, point, directory)
         for name, reason in point.users.left_out.items() if with_users else ():
             console.left_out("user", printable_name(name), reason)
+        if point.indexes and point.indexes.left_out:
+            console.left_out("index", "*", point.indexes.left_out)
         yield directory
 
 
@@ -101,7 +107,7 @@ def _write_backup(console: Console, archive: Archive, catalog: Catalog, point: P
     with contextlib.closing(replay.Replayer(directory)) as replayer:
         for number, (shard, position) in enumerate(zip(point.shards, point.positions, strict=True), 1):
             path = os.path.join(directory, f"shard-{number}.rdb")
-            write = functools.partial(replayer.replay, compat_mode=shard.compat_mode, path=path)
+            write = functools.partial(_write_snapshot, replayer, point.indexes, shard.compat_mode, path)
             _replay_shard(console, archive, catalog, shard, position, write)
             slots = shard.slots, shard.migrating, shard.importing
             shards.append(ShardFile(_describe(path), *slots, {}, shard.node_id, shard.address, shard.version, 0))
@@ -113,6 +119,17 @@ def _write_backup(console: Console, archive: Archive, catalog: Catalog, point: P
     manifest = Manifest(FORMAT_VERSION, point.ended_ms, tuple(shards), None, users, has_exact_users=True)
     with open(os.path.join(directory, MANIFEST_NAME), "w") as text_file:
         text_file.write(manifest_text(manifest))
+
+
+def _write_snapshot(
+    replayer: replay.Replayer, indexes: Indexes | None, compat_mode: str, path: str, data: replay.Input
+) -> None:
+    """Replay a shard. The indexes of the point replace those of the base, as a cluster tells a replica outside it."""
+    if indexes is not None and not indexes.left_out:
+        commands = [[word.encode("utf-8", "surrogateescape") for word in command] for command in indexes.commands]
+        request = bulk_array([b"REPLCONF", b"GETACK", b"*", INDEXES_FIELD, encode_indexes(commands)])
+        data = data._replace(stream=itertools.chain(data.stream, [request]))
+    replayer.replay(data, compat_mode, path)
 
 
 def _describe(path: str) -> File:

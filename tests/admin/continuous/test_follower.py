@@ -228,7 +228,7 @@ def test_options_that_do_not_go_together_are_refused(words: str, error: str, tmp
     assert (result.returncode, error in result.stderr) == (1, True)
 
 
-def test_functions_documents_and_indexes_of_a_cluster_come_back_from_the_stream(store: Path, target: Server) -> None:
+def test_functions_documents_and_indexes_of_a_cluster_come_back_without_a_new_base(store: Path, target: Server) -> None:
     library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)"
     with ClusterFixture(1, **AT_ONCE) as cluster, Follower(cluster.nodes[0].address, store) as follower:
         follower.await_point()

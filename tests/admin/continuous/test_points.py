@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from cluster.admin.continuous.points import Note, Users, choose, decode, encode, periods
+from cluster.admin.continuous.points import Indexes, Note, Users, choose, decode, encode, periods
 from cluster.admin.continuous.times import parse_time, time_text
 from cluster.admin.errors import UsageError
 from tests.admin.continuous.tables import catalog, point
@@ -52,12 +52,13 @@ def test_periods_end_at_a_gap_of_more_than_five_seconds_and_name_its_cause() -> 
     ]
 
 
-def test_lines_repeat_shards_and_users_only_when_they_change() -> None:
+def test_lines_repeat_shards_users_and_indexes_only_when_they_change() -> None:
     users = Users({"caf\udce9": "on ~*"}, {"other": "a reason"})
     records = [point(1, "A@1"), point(2, "A@2"), point(3, "B@2"), point(4, "B@2")._replace(users=users)]
+    records += [records[-1]._replace(indexes=one) for one in (Indexes((("FT.CREATE", "i"),)), Indexes(), None)]
     lines = [encode(record, previous) for previous, record in zip([None, *records], records, strict=False)]
 
-    assert [text.count(b"\n") for text in lines] == [3, 1, 2, 2]
+    assert [text.count(b"\n") for text in lines] == [3, 1, 2, 2, 2, 2, 2]
     assert list(decode(b"".join([*lines, encode(Note(5, "x\ny"), None)]))) == [*records, Note(5, "x\ny")]
 
 
