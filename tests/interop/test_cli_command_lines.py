@@ -34,7 +34,7 @@ JOBS = [  # The command with its arguments, and the options that decide its effe
     ("rebalance @0", "--cluster-weight #0=1.1, --cluster-simulate"),
     ("add-node @4 @0", "--cluster-slave, --cluster-master-id #2"),
     ("del-node @0 #3", "--cluster-yes"),
-    ("set-timeout @0 4321", "--cluster-timeout 5"),
+    ("set-timeout @0 4321", "--cluster-timeout 5, --cluster-yes"),
     ("call @0 CONFIG SET check 'a b'", "--cluster-only-masters"),
     ("call @0 CONFIG SET name", "--cluster-only-replicas, -x"),
     ("call @0 CONFIG SET fix fix", "-X fix"),
