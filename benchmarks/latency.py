@@ -51,8 +51,8 @@ def measure(scale: float, progress: Progress) -> Section:
             found = alternate({kind: partial(_call, turn) for kind, turn in set_up.items()}, turns)
         ours, peers = ([*itertools.chain(*found[kind])] for kind in kinds)
         for title, share in PERCENTILES.items():
-            figures = ([round(percentile(samples, share), 3)] for samples in (ours, peers))
-            rows.append(Row(f"{name}, {title}", *figures, notes={"requests": f"{len(ours)} / {len(peers)}"}))
+            our_ms, peer_ms = (round(percentile(samples, share), 3) for samples in (ours, peers))
+            rows.append(Row(f"{name}, {title}", [our_ms], [peer_ms], {"requests": f"{len(ours)} / {len(peers)}"}))
         progress("; ".join(f"{row.name} {row.ours} / {row.real}" for row in rows[-2:]))
     return Section(
         command=(
