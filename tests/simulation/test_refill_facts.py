@@ -6,12 +6,13 @@ from typing import Any
 
 import pytest
 
+from cluster.node.replication.peer_commands import PeerConnection
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.script import perform
 from cluster.store.recovery import sidecars
 from cluster.store.recovery.start_plan import UNFINISHED_MAX
 from cluster.store.replication.refill import ABSENT_MS
-from tests.simulation.test_refill import LIMIT_MS, SLOT, Shard
+from tests.simulation.test_refill import LIMIT_MS, REFILLED, SLOT, Shard
 from tests.support.simulated import numbers_on
 
 pytestmark = pytest.mark.ci
@@ -212,14 +213,21 @@ def test_busy_replica_with_unread_writes_is_awaited_for_ten_seconds(busy_ms: int
     assert numbers_on(shard.master, SLOT) == numbers
 
 
-@pytest.mark.parametrize("after_ms", range(2, 10))
-def test_reset_of_a_question_does_not_make_a_master_with_an_aof_skip_its_replica(after_ms: int) -> None:
-    shard = Shard("plain", "aof", appendfsync="no")
+def test_reset_of_a_question_does_not_make_a_master_with_an_aof_skip_its_replica(monkeypatch) -> None:
+    shard = Shard("plain", "aof", appendfsync="always")
+    shard.write()  # With an empty file, the master would wait for an absent replica.
+    shard.master.command("CONFIG", "SET", "appendfsync", "no")
     shard.write()
+    perform(shard.world, "lose-unsynced node0")
 
-    perform(shard.world, f"lose-unsynced node0; start node0; wait {after_ms}; reset-links node0 data")
+    async def reset_once(*_arguments: object) -> None:
+        monkeypatch.undo()
+        raise ConnectionResetError
 
-    shard.assert_all_have([0])
+    monkeypatch.setattr(PeerConnection, "ask", reset_once)
+    shard.start()
+
+    assert shard.master.has_logged(REFILLED) and numbers_on(shard.master, SLOT) == [0, 1]
 
 
 def start_slow_download(shard: Shard, source: Node) -> None:

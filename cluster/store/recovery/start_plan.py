@@ -23,7 +23,7 @@ UNFINISHED_MAX: Final = 3
 """After this many starts have ended during a refill, the master starts without one. The data may not fit."""
 
 
-@attrs.frozen(kw_only=True)
+@attrs.frozen
 class Found:
     """What a start finds of the snapshot, or of all files of the AOF."""
 
@@ -37,7 +37,7 @@ class Found:
     history: ReplicationHistory = attrs.field(factory=ReplicationHistory)
 
 
-@attrs.frozen(kw_only=True)
+@attrs.frozen
 class FoundSnapshot(Found):
     is_rdb: bool = False
     save: tuple[str, int] | None = None
@@ -49,7 +49,7 @@ class FoundSnapshot(Found):
     """True if another running node has the same file."""
 
 
-@attrs.frozen(kw_only=True)
+@attrs.frozen
 class FoundAof(Found):
     is_listed: bool = False
     """True if a manifest lists a file, which need not exist."""

@@ -55,7 +55,7 @@ def test_nobody_is_served_after_a_load_that_failed(
     monkeypatch.chdir(tmp_path)
     with ServerHarness(appendonly=appendonly) as bench:
         client = bench.connect()
-        assert trio.run(load, bench.server) is False
+        assert trio.run(load, bench.server) is None
         assert client.ask("PING") == LOADING
         assert client.ask("SET", "a", "1") == LOADING
 
