@@ -28,6 +28,7 @@ from cluster.store.replication.history import ReplicationHistory
 PING: Final = b"*2\r\n$4\r\nPING\r\n$"
 HEADING: Final = b"hashslot"
 MARK: Final = b"@"
+_BEGINNINGS: Final = (HEADING + b" ", MARK + b" ")
 NONE: Final = "-"
 HEADING_INTERVAL_BYTES: Final = 256 << 10
 """A heading is repeated after this much, so that a start finds one near the end of the file."""
@@ -39,6 +40,11 @@ class Position(NamedTuple):
     history: ReplicationHistory = ReplicationHistory()
     data_source: str = ""
     """See :attr:`ReplicationState.data_source`."""
+
+
+def is_mark(argv: list[bytes]) -> bool:
+    """Return whether a command is a heading or a mark. Other PINGs carry data, such as the migration ledger."""
+    return len(argv) == 2 and argv[0] == b"PING" and argv[1].startswith(_BEGINNINGS)
 
 
 def encode_ping(text: bytes) -> bytes:

@@ -16,7 +16,7 @@ from typing import BinaryIO, Final, NamedTuple
 from cluster.base.errors import AofError
 from cluster.base.machine import MACHINE
 from cluster.store.persistence.aof_directory import AofDirectory
-from cluster.store.persistence.aof_marks import HEADING, MARK, NONE, PING, Position, encode_ping
+from cluster.store.persistence.aof_marks import HEADING, MARK, NONE, PING, Position, encode_ping, is_mark
 from cluster.store.persistence.aof_reader import AofReader, end_of_data
 from cluster.store.persistence.snapshot import DATA_SOURCE_FIELD, HISTORY_FIELD
 from cluster.store.persistence.snapshot_head import HEAD_BYTES, SnapshotHead, parse_head
@@ -150,7 +150,7 @@ class _Counter:
                     return self._lose_position()
                 for argv, after in batch:
                     name = argv[0].upper()
-                    if name == b"PING" and len(argv) == 2:
+                    if is_mark(argv):
                         self._count_up_to(end)
                         self._take_mark(argv[1], after)
                     elif name == b"SELECT":

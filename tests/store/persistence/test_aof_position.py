@@ -148,6 +148,17 @@ def test_torn_burst_without_a_mark_has_an_exact_end(tmp_path: Path) -> None:
     assert master.read() == kept
 
 
+def test_ping_with_a_ledger_entry_counts_as_a_write(tmp_path: Path) -> None:
+    master, effects = Master(tmp_path), [(0, [b"PING", b"hashslot-move entry"])]
+    master.write()
+
+    master.aof.feed(effects)
+    master.stream.feed(effects)
+    master.aof.flush(force=True)
+
+    assert master.read() == master.end
+
+
 def test_zeros_at_the_end_of_the_aof_do_not_count(tmp_path: Path) -> None:
     master = Master(tmp_path)
     master.write()
