@@ -8,7 +8,7 @@ from typing import Final
 from cluster.simulation.dense.dice import CRASH, DISKS, WRITES, Dice
 
 _SHAPES: Final = (
-    *("servers 2",) * 6,
+    *("servers 2",) * 4,
     "servers 3",
     "servers 3 chain",
     "servers 2; watch 1 down-after-milliseconds=3000",
@@ -61,6 +61,21 @@ _SECOND_FAULTS: Final = (
 
 
 def restarts(dice: Dice) -> Iterator[str]:
+    return _disturbed_saves(dice) if dice.random() < 0.5 else _troubled_restarts(dice)
+
+
+def _disturbed_saves(dice: Dice) -> Iterator[str]:
+    """End the master in or soon after each of several saves, in which a call may fail once or twice."""
+    yield f"{dice.settings()}; servers 2; clients log; name node0 =m; {dice.maybe(0.5, *DISKS)}"
+    for _ in range(5):
+        failure = f"fail-call m {dice.one('write', 'write', 'sync', 'rename')} error {dice.choice((0, 1, 1, 2, 3))}"
+        yield dice.one(failure, *(f"{failure}; {failure}",) * 2, "crash-later m 0..25 power|process", "")
+        yield f"burst 30 15; {dice.save('m')}; until m child-end|no-child 200; burst 20 15"
+        yield dice.one("wait 0..20", "wait 10..20", "wait 15; until m failed-call 200", "wait 10..250")
+        yield f"{CRASH} m; repair-disk m; start m; heal"
+
+
+def _troubled_restarts(dice: Dice) -> Iterator[str]:
     yield dice.settings(dice.one("hashslot", "hashslot", "hashslot", "redis"))
     yield dice.maybe(0.4, *_OPTIONS)
     yield dice.one(*_SHAPES)
@@ -69,17 +84,8 @@ def restarts(dice: Dice) -> Iterator[str]:
     yield dice.clients()
     for _ in range(3):
         yield f"name master0 =m; name replica-of-m =r; {WRITES}"
-        yield from _disturbed_save(dice) if dice.random() < 0.4 else _troubled_restart(dice)
+        yield from _troubled_restart(dice)
         yield "heal"
-
-
-def _disturbed_save(dice: Dice) -> Iterator[str]:
-    """End the master within or soon after a save in which a call fails once or twice. Its replica is healthy."""
-    failure = f"fail-call m {dice.one('write', 'sync', 'rename')} error {dice.choice((0, 1, 1, 2, 3))}"
-    yield dice.one(failure, f"{failure}; {failure}", "crash-later m 0..8|0..25 power|process")
-    yield f"{dice.save('m')}; until m child-end|no-child|no-child 200"
-    yield dice.one("burst 20 5; wait 0..10", "burst 60 40; wait 10..250")
-    yield f"{CRASH} m; repair-disk m; start m"
 
 
 def _troubled_restart(dice: Dice) -> Iterator[str]:

@@ -27,7 +27,7 @@ _OUTAGES: Final = (
     "send any-sentinel SENTINEL FAILOVER mymaster",
     "send any-sentinel SENTINEL FAILOVER mymaster COORDINATED",
     # A Sentinel and the master both try to promote the replica.
-    "hold-back m stream 0..300; send any-sentinel SENTINEL FAILOVER mymaster; wait 0..300; send m FAILOVER",
+    "hold-back m stream 0..300; send any-sentinel SENTINEL FAILOVER mymaster; wait 0..300;send m FAILOVER TIMEOUT 1000",
     "hold-back m stream 0..300; send m FAILOVER TIMEOUT 1000; send any-sentinel SENTINEL FAILOVER mymaster",
 )
 _SECOND_FAULTS: Final = (

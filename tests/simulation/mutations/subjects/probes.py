@@ -10,6 +10,12 @@ MUTATIONS = [
         "if master is None or not is_manual or not _has_reason(ctx, master, is_manual):",
         "no replica replaces a failed master by itself",
         "dense-crashes",
+        7001,
+        script="""
+            set failover-behavior hashslot; set appendonly no; set save 1 1; set cluster-node-timeout 1000
+            set cluster-blacklist-ttl 12; cluster 3 1 1; clients log; name master0 =m; name replica0 =r; burst 60 20
+            wait 25; partition m; await-recovery
+        """,
     ),
     Mutation(
         "no-safety-snapshot",

@@ -24,6 +24,15 @@ MUTATIONS = [
         'self._discard("The source has kept the slots")',
         "a master with files from an import deletes the keys of slots that it has served since",
         "dense-atomic-migrations",
+        9001,
+        script="""
+            set failover-behavior hashslot; set appendonly no; set save 1 1; set cluster-allow-replica-migration no
+            cluster 2 2; clients log strings; burst 60 20; wait 24; migrate node0 every-slot
+            until-move export:recording-grant 500; name source =s; name target =m; name replica-of-m =r; wait 0
+            send r SAVE; cut-power r; until-move end 3000; burst 60 20; wait 21; migrate s slot3; until-move end 3000
+            send m CLIENT PAUSE 1000; start r; until r ready; wait 300; kill m; send r CLUSTER FAILOVER TAKEOVER
+            burst 1500 200; wait 1500; heal
+        """,
     ),
     Mutation(
         "promoted-target-refuses-failover",
@@ -32,6 +41,12 @@ MUTATIONS = [
         "if False:",
         "the sender of FAILOVER stays a second master if a Sentinel has promoted its target first",
         "dense-sentinels",
+        9007,
+        script="""
+            set failover-behavior hashslot; set appendonly no; set save 3 1; servers 2; watch 3; clients log strings
+            name master0 =m; name any-replica =r; burst 60 20; wait 46; send m FAILOVER TO ip:r 6379 TIMEOUT 1000
+            until m replica; wait 3; send r REPLICAOF NO ONE; wait 200; expect m not-master
+        """,
     ),
     Mutation(
         "failover-counts-failed-command",
@@ -58,6 +73,14 @@ MUTATIONS = [
         "",
         "a master that has forgotten its elected replica accepts writes until the ban ends",
         "dense-crashes",
+        7000,
+        script="""
+            set failover-behavior default; set appendonly no; set cluster-node-timeout 1000
+            set cluster-blacklist-ttl 12; buffers 512; cluster 2 1 1; clients log two-writers; name master0 =m
+            name replica0 =r; burst 60 20; wait 53; send m CLUSTER FORGET id:r; wait 300; end-proxy m
+            until r master 3500; burst 600 300; wait 600; repair-network; cut m node1; thaw m; wait 3500; burst 60 20
+            wait 23; end-faults; introduce nodes
+        """,
     ),
     Mutation(
         "single-report-of-successor-ignored",
@@ -66,6 +89,13 @@ MUTATIONS = [
         "if len(clock.unknown_owners) > 1 else []",
         "the same, while it reaches only one of the two masters that have elected that replica",
         "dense-crashes",
+        9008,
+        script="""
+            set failover-behavior default; set appendonly no; set cluster-node-timeout 2000
+            set cluster-blacklist-ttl 12; buffers 512; cluster 2 1 1; clients log queue; name master0 =m
+            name replica0 =r; burst 60 20; wait 58; send m CLUSTER FORGET id:r; wait 0; partition m; until r master 3500
+            burst 600 300; wait 600; repair-network; cut m node2; thaw m; wait 3500
+        """,
     ),
     Mutation(
         "handshake-keeps-master-serving",
@@ -74,6 +104,8 @@ MUTATIONS = [
         "return 0 if node.link is not None and node.link.is_accepted else",
         "a replaced master serves on if its proxy has ended during a handshake",
         "dense-passwords",
+        test="tests/simulation/test_early_elections.py::"
+        "test_a_master_whose_proxy_vanishes_during_a_handshake_stops_serving",
     ),
     Mutation(
         "proxied-replica-has-no-role",
@@ -82,6 +114,8 @@ MUTATIONS = [
         "if False:",
         "durable writes begin without a replica that is joining through a proxy",
         "dense-replacements",
+        test="tests/simulation/test_members_behind_proxies.py::"
+        "test_durable_writes_do_not_begin_without_a_replica_that_is_joining_through_a_proxy",
     ),
     Mutation(
         "no-position-after-aof-error",
@@ -91,6 +125,13 @@ MUTATIONS = [
         "            self.engine.files.process_ends(with_cluster=with_cluster)\n",
         "a member whose append-only file has failed trusts older files after its shutdown",
         "dense-durable",
+        7003,
+        script="""
+            set failover-behavior hashslot; set appendfsync no; cluster 3:yes; clients log; name master0 =m
+            name replica0 =r; name replica0b =s; burst 60 20; wait 32; send nodes BGREWRITEAOF; wait 6; copy-folder r
+            cut m s; burst 60 20; wait 56; slow-save r 300; fail-call r sync error; burst 60 20; wait 16; partition m
+            stop r FORCE; put-back-after-shutdown r; start r; wait 1300
+        """,
     ),
     Mutation(
         "unsynced-aof-directory-stays",
@@ -142,5 +183,7 @@ MUTATIONS = [
         "self.has_new_history = self._state, False",
         "after a power cut, an append-only file has no history, so its master does not refill",
         "dense-restarts",
+        test="tests/simulation/test_newest_data_power_cuts.py::"
+        "test_the_heading_of_a_first_aof_survives_a_power_cut_so_the_master_refills",
     ),
 ]
