@@ -11,7 +11,7 @@ RETIRED = re.compile(
     r"(?<![\w-])(?:whole moves?|heirs?|charters?|kept files?|chores?|folders?|planned (?:stop|failover)s?"
     r"|processor time|former self|lenders?|anew|mend|the tool|the copies)(?![\w=-])"
 )
-SCENARIO_SCRIPTS = ("cluster/simulation/scripts/", "cluster/simulation/tables/")
+SCENARIO_SCRIPTS = ("cluster/simulation/dense/", "cluster/simulation/scripts/", "cluster/simulation/tables/")
 """Their steps and machine names are a language that keeps its words."""
 
 

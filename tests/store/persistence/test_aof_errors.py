@@ -328,3 +328,4 @@ def test_a_failed_fsync_of_a_new_aof_directory_is_repeated(tmp_path: Path) -> No
         for _attempt in range(2):
             with pytest.raises(OSError, match="Input/output error"):
                 bench.aof.directory.create()
+            assert not os.path.exists(bench.aof.directory.path(""))

@@ -25,6 +25,12 @@ MUTATIONS = [
         "            self._writing = guard.begin_safety_snapshot(",
         "a full sync keeps no safety snapshot of a data set with a history",
         "dense-restarts",
+        10402,
+        script="""
+            set failover-behavior default; set appendonly no; set save 3 1; servers 2; clients log two-writers
+            name master0 =m; name replica-of-m =r; burst 60 20; wait 20; copy-folder m; wait 2; kill m; put-back m data
+            wait 14; start m; partition r; until m serving 12000; burst 60 20; wait 52; heal
+        """,
     ),
     Mutation(
         "no-refill-with-aof",

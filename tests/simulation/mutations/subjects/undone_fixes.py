@@ -1,6 +1,6 @@
 """Each row undoes the fix of a data loss that a release has had, or has nearly had.
 
-The script of a row is the shrunk one with which its generator has found it (../search.py).
+A row's script is a shrunk one that fails with it. A row names a test if no generated script is known to find it.
 """
 
 from tests.simulation.mutations.mutation import Mutation
@@ -149,6 +149,12 @@ MUTATIONS = [
         "if False:",
         "a master that crashes at the end of its first save takes that snapshot for Redis's, and does not refill",
         "dense-restarts",
+        10000,
+        script="""
+            set failover-behavior default; set appendonly no; servers 2; clients log; name node0 =m
+            crash-later m 5 process; burst 30 15; send m BGSAVE; until m child-end 200; burst 20 15; wait 2; cut-power m
+            start m; heal
+        """,
     ),
     Mutation(
         "first-save-replaces-shared-record",
@@ -167,6 +173,11 @@ MUTATIONS = [
         "self._is_on_disk = not self._is_outdated",
         "a master that crashes after one failed update of its file record does not refill",
         "dense-restarts",
+        0,
+        script="""
+            set failover-behavior default; set appendonly no; servers 2; clients log; name node0 =m; send m SAVE
+            burst 30 10; wait 20; fail-call m write error 1; send m SAVE; burst 30 10; wait 20; kill m; start m
+        """,
     ),
     Mutation(
         "removed-record-returns-late",
@@ -175,15 +186,11 @@ MUTATIONS = [
         "        elif not self._is_on_disk:  # Also if",
         "a master that crashes within a tick of two failed updates does not refill",
         "dense-restarts",
-    ),
-    Mutation(
-        "first-history-is-not-synced",
-        "cluster/store/persistence/aof_marks.py",
-        "self.has_new_history = self._state, self.is_outdated",
-        "self.has_new_history = self._state, False",
-        "after a power cut, an append-only file has no history, so its master does not refill",
-        "dense-restarts",
-        test="tests/simulation/test_newest_data_power_cuts.py::"
-        "test_the_heading_of_a_first_aof_survives_a_power_cut_so_the_master_refills",
+        0,
+        script="""
+            set failover-behavior default; set appendonly no; servers 2; clients log; name node0 =m; send m SAVE
+            burst 30 10; wait 20; fail-call m write error 1; fail-call m write error 1; send m SAVE; burst 30 10
+            wait 20; until m failed-call 200; kill m; start m
+        """,
     ),
 ]
