@@ -82,11 +82,16 @@ class Context:
             self.sleep_s(_RETRY_PAUSE_S)
         return read(link)
 
-    def require_consent(self, question: str) -> None:
-        """Ask where redis-cli does not, and so only a person at a terminal. Raises Aborted."""
+    def require_consent(self, question: str) -> bool:
+        """Ask where redis-cli does not, and so only a person at a terminal. Raises Aborted.
+
+        Return whether the user was asked. An answer can take minutes, so earlier checks are out of date then.
+        """
         console = self.console
-        if console.is_brief and console.answers.isatty() and not self.assumes_yes and not console.confirm(question):
+        asks = console.is_brief and console.answers.isatty() and not self.assumes_yes
+        if asks and not console.confirm(question):
             raise Aborted("*** Not accepted. Nothing was changed.")
+        return asks
 
     def close(self) -> None:
         for link in self._links:

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple, TypeAlias
 SHORT_ID_LENGTH: Final = 8
 _RANGES_WIDTH_MAX: Final = 23
 _GAP: Final = "  "
-_LEFT_ALIGNED: Final = frozenset({"NODE", "ID", "ROLE", "RANGES", "ZONE", "VERSION"})
+_LEFT_ALIGNED: Final = frozenset({"NODE", "ID", "ROLE", "RANGES", "ZONE", "VERSION", "MEMBER"})
 _ORDER: Final = ("NODE", "ID", "ROLE", "SLOTS", "RANGES", "KEYS")
 _BY_IMPORTANCE: Final = ("SLOTS", "ID", "KEYS", "ROLE", "RANGES")
 

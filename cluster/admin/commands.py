@@ -205,10 +205,10 @@ def run_add_node(context: Context, arguments: argparse.Namespace) -> bool:
 
 @_runs("del-node", waits_for_loads=True)
 def run_del_node(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.membership.removal import delete_node
+    from cluster.admin.membership import removal
 
     moving = _move_options(arguments) if arguments.move_slots else None
-    return delete_node(context, _address(arguments.words[0]), arguments.words[1], moving)
+    return removal.run_del_node(context, _address(arguments.words[0]), arguments.words[1], moving)
 
 
 @_runs("hand-over", waits_for_loads=True)

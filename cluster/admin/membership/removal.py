@@ -9,6 +9,7 @@ Based on clusterManagerCommandDeleteNode in redis-cli.c, which handles only reac
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from itertools import product
 
 from cluster.admin.address import Address
@@ -22,7 +23,7 @@ from cluster.admin.membership.forget import end_subscriptions, forget
 from cluster.admin.membership.read_back import require_forgotten
 from cluster.admin.nodes.durable_shards import remove_member
 from cluster.admin.nodes.lookup import find_node_id
-from cluster.admin.nodes.members import show_cluster
+from cluster.admin.nodes.members import NO_ADDRESS, read_members, show_plan
 from cluster.admin.nodes.node_table import NodeRow
 from cluster.admin.nodes.replica_links import require_no_obstacles
 from cluster.admin.nodes.view import ClusterNode, ClusterView, load_view, read_nodes
@@ -34,6 +35,35 @@ from cluster.admin.slots.transfers import Transfers
 from cluster.base.shell_commands import cli_command
 
 
+def run_del_node(context: Context, contact: Address, name: str, moving: MigrationOptions | None) -> bool:
+    """Run the command ``del-node``. The checks come after the answer, because the cluster can change meanwhile."""
+    if not context.console.is_brief:
+        return delete_node(context, contact, name, moving)
+    view = load_view(context, contact)
+    node_id = _find_member(context, _members(view)[1], name)
+    members = read_members(context, view)
+    leaving = next((member for member in members if member.node_id == node_id), None)
+    shown = leaving.address if leaving and leaving.address != NO_ADDRESS else without_logins(name)
+    slot_count = leaving.slot_count if leaving else 0
+    if not slot_count or (moving is not None and view.by_id(node_id) is not None):  # Otherwise delete_node refuses.
+        show_plan(context, members, {node_id: "will leave"})
+        context.require_consent(
+            f"Give the {counted(slot_count, 'slot')} of {shown} to the other masters, and remove it?"
+            if slot_count
+            else f"Remove {shown} from the cluster?"
+        )
+    if is_removed := delete_node(context, contact, name, moving):
+        context.console.conclude(f"Removed {shown} from the cluster.")
+    return is_removed
+
+
+def _find_member(context: Context, members: Mapping[str, ClusterNode], name: str) -> str:
+    node_id = find_node_id(context, name, list(members.values()), asked=members.values())
+    if node_id is None:
+        raise Refused(f"[ERR] No such node ID {name}", brief=f"The cluster has no node {name}.")
+    return node_id
+
+
 def delete_node(context: Context, contact: Address, name: str, moving: MigrationOptions | None = None) -> bool:
     """Make every other node forget a node without slots, and reset that node if it answers.
 
@@ -43,16 +73,8 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     console.step(f">>> Removing node {without_logins(name)} from cluster {contact}")
     view = load_view(context, contact)
     listed, members = _members(view)
-    node_id = find_node_id(context, name, list(members.values()), asked=members.values())
-    if node_id is None:
-        raise Refused(f"[ERR] No such node ID {name}", brief=f"The cluster has no node {name}.")
-    found = view.by_id(node_id)
-    if found is None or not found.slots:
-        context.require_consent(f"Remove {found.address if found else without_logins(name)} from the cluster?")
-    elif moving is not None:
-        slots = counted(len(found.slots), "slot")
-        context.require_consent(f"Give the {slots} of {found.address} to the other masters, and remove it?")
-    if moving is not None and found is not None:
+    node_id = _find_member(context, members, name)
+    if moving is not None and view.by_id(node_id) is not None:
         _empty(context, after_open_jobs(context, view, moving), node_id, moving)
         view = load_view(context, contact)
         listed, members = _members(view)
@@ -90,7 +112,8 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     remove_member(context, masters, node_id)
     outcomes = [_forget(context, other, node_id, masters) for other in console.track("Removing", members.values())]
     if node is None:
-        console.warn(f"*** Node {node_id} does not answer, and was not reset. Delete its nodes.conf before it returns.")
+        subject = "The node" if console.is_brief else f"Node {node_id}"
+        console.warn(f"*** {subject} does not answer, and was not reset. Delete its nodes.conf before it returns.")
     elif all(outcomes):
         console.step(">>> Sending CLUSTER RESET SOFT to the deleted node.")
         call(node.link, "CLUSTER", "RESET", "SOFT")
@@ -100,9 +123,6 @@ def delete_node(context: Context, contact: Address, name: str, moving: Migration
     )
     if all(outcomes):
         require_forgotten(context, members.values(), {node_id})
-        if console.is_brief and members:
-            show_cluster(context, load_view(context, next(iter(members.values())).address))
-        console.conclude(f"Removed {node.address if node else without_logins(name)} from the cluster.")
     return all(outcomes)
 
 

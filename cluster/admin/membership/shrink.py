@@ -17,6 +17,7 @@ from typing import Final
 import attrs
 
 from cluster.admin.address import Address
+from cluster.admin.amounts import counted
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import call, read_info
 from cluster.admin.errors import Aborted, AdminError, Refused, UsageError
@@ -33,6 +34,7 @@ from cluster.admin.membership.successors import wait_until_idle
 from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.failure_domains import read_hosts
+from cluster.admin.nodes.members import read_members, show_plan, with_slot_changes
 from cluster.admin.nodes.memory import memory_shortage
 from cluster.admin.nodes.node_config import read_replica_priority, read_setting
 from cluster.admin.nodes.replica_links import require_no_obstacles
@@ -76,10 +78,12 @@ def shrink(context: Context, contact: Address, request: ShrinkRequest, moving: M
     if leaving:
         view = attrs.evolve(view, nodes=[node for node in view.nodes if node not in halfway])
         plan = _checked_plan(context, view, leaving, request.replicas, moving)
-        _show(context, plan, names, leaving)
+        _show(context, view, plan, names, leaving)
         if request.simulate:
+            console.conclude("The plan is possible. Nothing was changed.")
             return True
-        if not request.accept and not console.confirm("Can I remove these nodes?"):
+        question = f"Remove {counted(len(leaving), 'node')}?" if console.is_brief else "Can I remove these nodes?"
+        if not request.accept and not console.confirm(question):
             raise Aborted("*** Not accepted. Nothing was changed.")
         try:
             _Shrinking(context, view, plan, leaving, may_evict=moving.may_evict).execute(halfway, moving)
@@ -172,12 +176,17 @@ def _slots_to_move(view: ClusterView, plan: ShrinkPlan) -> dict[tuple[str, str],
     return lowest_slots({node.node_id: node.slots for node in view.masters}, plan.transfers)
 
 
-def _show(context: Context, plan: ShrinkPlan, names: Mapping[str, str], leaving: Sequence[ClusterNode]) -> None:
+def _show(
+    context: Context, view: ClusterView, plan: ShrinkPlan, names: Mapping[str, str], leaving: Sequence[ClusterNode]
+) -> None:
     steps = [f"{names[one.source_id]} gives {one.slot_count} slots to {names[one.target_id]}" for one in plan.transfers]
     steps += [f"{names[node_id]} becomes a replica of {names[shard_id]}" for node_id, shard_id in plan.moves]
     steps += [f"{names[new]} takes over from {names[old]}" for old, new in plan.masters.items() if new != old]
     steps += [f"{names[node.node_id]} leaves the cluster" for node in leaving]
     context.console.result({"plan": steps})
+    if context.console.is_brief:
+        _show_table(context, view, plan, names, leaving)
+        return
     context.console.info(">>> Plan")
     for step in steps:
         context.console.line(f"    {step}")
@@ -185,6 +194,23 @@ def _show(context: Context, plan: ShrinkPlan, names: Mapping[str, str], leaving:
     for shard_id, master_id in plan.masters.items():
         replicas = [names[node_id] for node_id in plan.shards[shard_id] if node_id != master_id]
         context.console.line(f"    {names[master_id]}, with {', '.join(replicas) or 'no replica'}")
+
+
+def _show_table(
+    context: Context, view: ClusterView, plan: ShrinkPlan, names: Mapping[str, str], leaving: Sequence[ClusterNode]
+) -> None:
+    successors = {old: new for old, new in plan.masters.items() if new != old}
+    changes = {node_id: f"will replicate {view.node(plan.masters[shard]).address}" for node_id, shard in plan.moves}
+    changes |= dict.fromkeys(successors, "will step down")
+    changes |= {new: f"will replace {view.node(old).address}" for old, new in successors.items()}
+    changes |= {node.node_id: "will leave" for node in leaving}
+    members = [
+        member._replace(cells={**member.cells, "MEMBER": name})
+        if (name := names.get(member.node_id, member.address)) != member.address
+        else member
+        for member in with_slot_changes(read_members(context, view), _slots_to_move(view, plan))
+    ]
+    show_plan(context, members, changes)
 
 
 class _Shrinking:

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
+from cluster.admin.amounts import counted
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import read_info
 from cluster.admin.errors import Aborted, Refused
@@ -23,6 +24,7 @@ from cluster.admin.nodes import durable_shards
 from cluster.admin.nodes.failing_replicas import failure_of
 from cluster.admin.nodes.failure_domains import failure_domains, hosts_of
 from cluster.admin.nodes.lookup import find_node
+from cluster.admin.nodes.members import read_members, show_plan
 from cluster.admin.nodes.node_config import read_replica_priority
 from cluster.admin.nodes.node_table import slots_text
 from cluster.admin.nodes.replica_links import require_no_obstacles
@@ -69,13 +71,22 @@ def spread(context: Context, view: ClusterView, accept: bool) -> bool:
     before = Counter(domains[node.node_id] for node in masters)
     after = Counter(domains[moves.get(node, node).node_id] for node in masters)
     names = sorted(set(domains.values()))
+    for master in moves:
+        _require_electable(view, master)
+    if console.is_brief:
+        changes = dict.fromkeys(plan, "will step down") | dict.fromkeys(plan.values(), "will take over")
+        members = read_members(context, view)
+        if kind == "zone":
+            members = [member._replace(cells={"ZONE": domains.get(member.node_id, "")}) for member in members]
+        show_plan(context, members, changes)
     console.info(f">>> Masters per {kind}")
     for name in names:
         console.line(f"{name}: {before[name]} -> {after[name]}")
-    for master, replica in moves.items():
-        _require_electable(view, master)
-        console.line(f"Promote {replica.address} in place of {master.address}")
-    if moves and not accept and not console.confirm("Can I promote these replicas?"):
+    with console.redis_cli_lines():
+        for master, replica in moves.items():
+            console.line(f"Promote {replica.address} in place of {master.address}")
+    question = f"Promote {counted(len(moves), 'replica')}?" if console.is_brief else "Can I promote these replicas?"
+    if moves and not accept and not console.confirm(question):
         raise Aborted("*** Not accepted. Nothing was changed.")
     _execute(context, view, moves)
     report_absent(context, view, given_up=False)

@@ -19,6 +19,7 @@ from cluster.admin.nodes.failing_replicas import failure_of
 from cluster.admin.nodes.node_table import slot_ranges
 from cluster.admin.nodes.view import ClusterNode, ClusterView
 
+NO_ADDRESS: Final = "(no address)"
 _STATES: Final = {
     Absence.NO_ANSWER: table.NO_ANSWER,
     Absence.LOGIN_REFUSED: table.LOGIN_REFUSED,
@@ -48,7 +49,7 @@ def members_of(view: ClusterView, fields: Mapping[ClusterNode, Mapping[str, str]
     for row in view.absent:
         if row.node_id not in answering:
             state = table.FAILED if "fail" in row.flags else _STATES[view.absence_of(row)]
-            address = str(row.address) if row.host and row.port else "(no address)"
+            address = str(row.address) if row.host and row.port else NO_ADDRESS
             master_id = (row.master_id or "") if row.is_replica else None
             members.append(Member(address, row.node_id, master_id, row.slot_ranges, None, state))
     return table.in_shards(members)
@@ -80,19 +81,36 @@ def show_cluster(context: Context, view: ClusterView) -> None:
         show_members(context, read_members(context, view))
 
 
+def show_plan(context: Context, members: Sequence[Member], changes: Mapping[str, str]) -> None:
+    """Print the table with ``changes`` such as ``will leave``, by node id. They replace a state that is no problem."""
+
+    def state_of(member: Member) -> Piece | None:
+        state, change = member.state, changes.get(member.node_id)
+        if change is None:
+            return state
+        if state is not None and state.tone in (Tone.WARNING, Tone.BAD):
+            return Piece(f"{state.text}, {change}", state.tone)
+        return Piece(change, Tone.HEADING)
+
+    show_members(context, [member._replace(state=state_of(member)) for member in members], ["MEMBER", "ZONE"])
+
+
 def show_slot_changes(context: Context, view: ClusterView, moves: Mapping[tuple[str, str], Collection[int]]) -> None:
-    """Print the table with the masters' slots now and after the ``moves``, which are keyed by source and target id."""
+    show_members(context, with_slot_changes(read_members(context, view), moves))
+
+
+def with_slot_changes(members: Sequence[Member], moves: Mapping[tuple[str, str], Collection[int]]) -> list[Member]:
+    """Let the masters show their slots now and after the ``moves``, which are keyed by source and target id."""
     changes = Counter[str]()
     for (source_id, target_id), slots in moves.items():
         changes[source_id] -= len(slots)
         changes[target_id] += len(slots)
-    members = [
+    return [
         member._replace(cells={"SLOTS": f"{member.slot_count} -> {member.slot_count + change}"})
         if (change := changes[member.node_id])
         else member
-        for member in read_members(context, view)
+        for member in members
     ]
-    show_members(context, members)
 
 
 def totals(members: Sequence[Member]) -> str:
@@ -100,7 +118,7 @@ def totals(members: Sequence[Member]) -> str:
     masters = [member for member in members if member.master_id is None]
     keys = counted(sum(master.keys or 0 for master in masters), "key")
     if any(master.keys is None and master.slot_ranges for master in masters):
-        keys = f"at least {keys}"
+        keys = f"{keys} on the masters that answer"
     return f"{counted(len(masters), 'master')}, {counted(len(members) - len(masters), 'replica')}, {keys}"
 
 

@@ -197,3 +197,12 @@ def test_switchover_without_config_compares_the_persistence_in_info(
     with pytest.raises(Refused, match="weaker persistence") if is_refused else contextlib.nullcontext():
         site.switch_over(4)
     assert site.masters == ([0, 1, 2] if is_refused else [1, 2, 4])
+
+
+def test_spread_shows_its_plan_in_the_table_on_a_terminal(site: Site) -> None:
+    user = person_at(site.cluster, "n")
+    user.context.console.is_terminal = True
+    with pytest.raises(Aborted):
+        spread(user.context, load_view(user.context, site.cluster.nodes[0].address), accept=False)
+    assert user.seen.startswith("NODE ")
+    assert user.seen.count("will step down") == user.seen.count("will take over") > 0
