@@ -15,6 +15,7 @@ pytestmark = pytest.mark.ci
 
 SLOT = 10
 KEY = tag_of(SLOT) + b"key \xff\n"
+FIRST_KEY = tag_of(SLOT) + b"first"
 CHANGES = {
     "restart from a snapshot": ({"appendonly": False, "save": "3600 1"}, "stop node0; start node0"),
     "restart from the AOF": ({"appendonly": True}, "kill node0; start node0"),
@@ -31,12 +32,16 @@ CHANGES = {
 
 
 def open_slot(shards: str = "1 1", **settings: int | bool | str) -> tuple[World, Node, Node]:
+    """Begin a migration whose connection is open, because a new one carries no key until SELECT is answered."""
     world = World(1, cluster_databases=3, **settings)
     perform(world, f"cluster {shards}")
     source, target = world.nodes[:2]
-    source.command("SET", KEY, "old")
+    source.command("MSET", KEY, "old", FIRST_KEY, "")
     target.command("CLUSTER", "SETSLOT", SLOT, "IMPORTING", source.node_id, wait_ms=100)
     source.command("CLUSTER", "SETSLOT", SLOT, "MIGRATING", target.node_id, wait_ms=100)
+    assert source.command("MIGRATE", target.ip, PORT, FIRST_KEY, 0, 100, wait_ms=500) == b"OK"
+    target.command("ASKING")
+    assert target.command("DEL", FIRST_KEY) == 1
     return world, source, target
 
 
@@ -142,6 +147,19 @@ def test_key_in_doubt_that_a_later_migrate_has_moved_survives_a_change_of_the_so
     with pytest.raises(CommandError, match="ASK"):
         source.command("GET", KEY)
     assert value_after_fix(world, target) == b"new"
+
+
+def test_migrate_timeout_before_select_is_answered_leaves_the_key_only_on_the_source() -> None:
+    world, source, target = open_slot()
+    target.stop()
+
+    with pytest.raises(CommandError, match="IOERR"):
+        source.command("MIGRATE", target.ip, PORT, KEY, 1, 100, wait_ms=500)
+    target.resume()
+    world.run(300)
+
+    assert b"keys=" not in target.command("INFO", "keyspace")
+    assert value_after_fix(world, target) == b"old"
 
 
 def test_key_deleted_in_a_migration_without_failures_gets_ask_as_in_redis() -> None:
