@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from cluster.admin import environment
 from cluster.admin.address import BUS_PORT_OFFSET, Address
 from cluster.admin.connection import Credentials
-from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost
+from cluster.admin.errors import AdminError, CannotConnect, ConnectionLost, TlsError
 
 _BY_REASON: Final = {
     "Connection refused": "Nothing listens on that port. Is the node running, and is this its 'port' or 'tls-port'?",
@@ -19,6 +20,8 @@ _LOGIN_ERROR: Final = re.compile(r"(?:Node \S+|with error:)\s(NOAUTH|WRONGPASS|E
 
 def likely_cause(error: AdminError, credentials: Credentials) -> str:
     """Return advice on a failure of the first exchange with a node, or nothing for any other failure."""
+    if isinstance(error, TlsError) and (variables := environment.tls_variables()):
+        return f"These variables supply TLS options: {', '.join(variables)}."
     if isinstance(error, CannotConnect):
         if error.reason.startswith("SSL_connect") and "alert" not in error.reason:
             return (

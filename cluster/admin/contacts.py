@@ -56,5 +56,6 @@ def _choose(context: Context, texts: Sequence[str], credentials: Credentials) ->
     if refusing:
         return refusing[0]
     reasons = "; ".join(f"{error.address}: {error.reason}" for error in failures)
-    hint = failures[0].hint or likely_cause(failures[0], credentials)
+    telling = next((error for error in failures if error.reason != "Connection refused"), failures[0])
+    hint = telling.hint or likely_cause(telling, credentials)
     raise Refused(f"[ERR] None of the addresses answers ({reasons}).", hint)

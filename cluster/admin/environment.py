@@ -44,12 +44,20 @@ def add_address(name: str, arguments: argparse.Namespace) -> None:
     arguments.words.insert(COMMANDS[name].contact_index, address())
 
 
+def _variable_of(option: str) -> str:
+    return _PREFIX + option.removeprefix("--").replace("-", "_").upper()
+
+
+def tls_variables() -> list[str]:
+    """Return the names of the variables that give a TLS option a value."""
+    return [name for name in map(_variable_of, TLS_VALUES) if os.environ.get(name)]
+
+
 def add_tls(arguments: argparse.Namespace) -> None:
     """Set the TLS options that the command line lacks. Any of the variables turns TLS on."""
     for option in TLS_VALUES:
-        name = option.removeprefix("--").replace("-", "_")
-        if value := os.environ.get(_PREFIX + name.upper()):
-            vars(arguments).setdefault(name, value)
+        if value := os.environ.get(variable := _variable_of(option)):
+            vars(arguments).setdefault(variable.removeprefix(_PREFIX).lower(), value)
             arguments.tls = True
     if os.environ.get(f"{_PREFIX}TLS", "").lower() not in ("", "0", "no", "false"):
         arguments.tls = True

@@ -131,3 +131,22 @@ def test_commands_on_a_cluster_that_speaks_only_tls(
                 poller.close()
 
         assert asyncio.run(ask()) == 3
+
+
+def test_variables_supply_the_address_and_the_tls_files(
+    server: RealRedis, certificates: Certificates, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    closed = lease_port()
+    monkeypatch.setenv("HASHSLOT_CLI_ADDRESS", f"127.0.0.1:{closed.port},{server.address}")
+    try:
+        monkeypatch.setenv("HASHSLOT_CLI_CACERT", "/nowhere")
+        assert cli.main(["info"]) == 1
+        assert "HASHSLOT_CLI_CACERT" in capfd.readouterr().err
+        monkeypatch.setenv("HASHSLOT_CLI_CACERT", str(certificates.ca))
+        assert cli.main(["info"]) == 1
+        assert "Nothing listens" not in capfd.readouterr().err
+        monkeypatch.setenv("HASHSLOT_CLI_CERT", str(certificates.certificate))
+        monkeypatch.setenv("HASHSLOT_CLI_KEY", str(certificates.key))
+        assert cli.main(["info"]) == 0
+    finally:
+        closed.release()
