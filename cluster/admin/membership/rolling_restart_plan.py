@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Literal, NamedTuple
 
 from cluster.admin.errors import UsageError
-from cluster.admin.membership.shutdown_plan import Blocker, Report, unrest
+from cluster.admin.membership.shutdown_plan import Blocker, Report, by_names, unrest
 from cluster.admin.nodes.node_config import unsaved_in
 from cluster.base.shell_commands import Placeholder, cli_command
 
@@ -82,13 +82,12 @@ def obstacles(reports: Sequence[Report]) -> Iterator[Blocker]:
 def unsaved_settings(reports: Sequence[Report]) -> Iterator[Blocker]:
     """Find the nodes whose restart would undo changes to their settings or users."""
     save = cli_command("config", "set", reports[0].address, Placeholder("name"), Placeholder("value"))
-    for report in reports:
-        if names := unsaved_in(report.fields):
-            yield Blocker(
-                f"a restart of {report.address} would undo changes to {', '.join(sorted(names))}",
-                f"Save users with ACL SAVE or CONFIG REWRITE, and settings with:\n  {save}\n"
-                "Or change the configuration yourself, and add --allow-unsaved.",
-            )
+    for names, nodes in by_names(reports, lambda report: unsaved_in(report.fields) or ()):
+        yield Blocker(
+            f"a restart of {nodes} would undo changes to {', '.join(names)}",
+            f"Save users with ACL SAVE or CONFIG REWRITE, and settings with:\n  {save}\n"
+            "Or change the configuration yourself, and add --allow-unsaved.",
+        )
 
 
 def caution(master: Report, replica_count: int, min_replicas: int) -> str:

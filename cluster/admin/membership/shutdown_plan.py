@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 import attrs
 
 from cluster.admin.address import Address
+from cluster.admin.amounts import listed
 from cluster.admin.errors import ReplyError
 from cluster.admin.nodes.durable_shards import lacks_majority
 from cluster.admin.nodes.node_config import unsaved_in
@@ -89,17 +90,28 @@ def unrest(reports: Sequence[Report]) -> list[Blocker]:
     return list(dict.fromkeys(blocker for check in checks for blocker in check(reports)))
 
 
+def by_names(
+    reports: Sequence[Report], names_of: Callable[[Report], Iterable[str]]
+) -> Iterator[tuple[Sequence[str], str]]:
+    """Yield each set of names that nodes have, with those nodes as text, so that a message has each cause once."""
+    groups: dict[tuple[str, ...], list[Address]] = {}
+    for report in reports:
+        if names := tuple(sorted(names_of(report))):
+            groups.setdefault(names, []).append(report.address)
+    for names, addresses in groups.items():
+        yield names, listed(addresses)
+
+
 def unsaved_changes(reports: Sequence[Report]) -> Iterator[Blocker]:
     """Find the nodes whose start would undo a change that protects data."""
     rewrite = cli_command("call", reports[0].address, "CONFIG", "REWRITE")
-    for report in reports:
-        if names := sorted(filter(_MUST_BE_SAVED.fullmatch, report.unsaved)):
-            yield Blocker(
-                f"a restart of {report.address} would change its {' and '.join(names)}, and could lose or expose data",
-                "Set the configured values again, or save the current ones unless the command line sets them. Users "
-                f"in an aclfile need ACL SAVE:\n  {rewrite}\n"
-                "Or change the configuration yourself, and add --allow-unsaved.",
-            )
+    for names, nodes in by_names(reports, lambda report: filter(_MUST_BE_SAVED.fullmatch, report.unsaved)):
+        yield Blocker(
+            f"a restart of {nodes} would undo changes to {' and '.join(names)}, and could lose or expose data",
+            "Set the configured values again, or save the current ones unless the command line sets them. Users "
+            f"in an aclfile need ACL SAVE:\n  {rewrite}\n"
+            "Or change the configuration yourself, and add --allow-unsaved.",
+        )
 
 
 def cautions(reports: Sequence[Report]) -> Iterator[str]:

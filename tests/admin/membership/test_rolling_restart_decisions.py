@@ -121,6 +121,7 @@ def ends(command: str) -> State:
         sends=ALL.replace("E RESTART", f"{sets('B')}; E RESTART; {sets('B', 'no')}"),
     ),
     fails("a setting is unsaved", RUN, on("E", info={"unsaved_directives": "hz"}), says="E would undo changes to hz"),
+    fails("all have it", RUN, on("DEF", info={"unsaved_users": 1}), says="restart of D, E and F would undo changes"),
     fails("a user is unsaved", RUN, on("E", info={"unsaved_users": 1}), says="E would undo changes to users"),
     succeeds("unsaved is allowed", f"{RUN} --allow-unsaved", on("E", info={"unsaved_directives": "hz"}), sends=ALL),
     fails(

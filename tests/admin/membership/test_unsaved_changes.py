@@ -45,7 +45,7 @@ def test_a_stop_is_refused_until_the_start_finds_the_same_files_and_users() -> N
         (node,) = cluster.nodes
         node.call("CONFIG", "SET", "appendonly", "no")
         node.call(*USER)
-        with pytest.raises(Refused, match="would change its appendonly and users"):
+        with pytest.raises(Refused, match="would undo changes to appendonly and users"):
             tool("shutdown", node.address, "--yes")
 
         node.call("CONFIG", "REWRITE")
@@ -62,7 +62,7 @@ def test_a_stop_is_refused_if_only_the_file_has_appendonly() -> None:
         (node,) = cluster.nodes
         with (node.directory / "redis.conf").open("a") as file:
             file.write("\nappendonly yes\n")
-        with pytest.raises(Refused, match="would change its appendonly"):
+        with pytest.raises(Refused, match="would undo changes to appendonly"):
             tool("shutdown", node.address, "--yes")
         node.call("CONFIG", "SET", "appendonly", "yes")
         assert "appendonly" not in unsaved(node)[0]
