@@ -291,6 +291,9 @@ def _is_left_by_replica_of_redis(survey: Survey) -> bool:
 
     For example, ``rolling-restart`` turns the AOF of the master A on and off again. A steps down, saves and stops, and
     Hashslot starts in its place. Redis keeps no record of that, but A's master has all its data.
+
+    The times do not prove that the snapshot has the AOF's writes. So they only decide about a warning that Redis does
+    not give either, and never about deleting the AOF, which stays in its place.
     """
     is_of_redis = survey.record is None and survey.note is None and not survey.is_declared
     return is_of_redis and survey.is_replica and 0 < survey.aof.changed_unix_s <= survey.snapshot.made_unix_s

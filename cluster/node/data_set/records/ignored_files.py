@@ -70,6 +70,7 @@ class IgnoredFiles:
         file = SafetySnapshot("", Reason.IGNORED_FILE, is_proven=ignored is Ignored.KEPT_WITH_ALARM)
         if ignored is Ignored.KEPT_AS_PRECAUTION:
             file = SafetySnapshot("", Reason.IGNORED_FILE, State.QUIET)
+            server.log.notice("Not loading the append-only file, because appendonly is no. The snapshot is no older.")
         else:
             server.log.warning(
                 "Not loading the append-only file, because appendonly is no. "
