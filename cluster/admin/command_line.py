@@ -150,7 +150,7 @@ def parse(argv: Sequence[str]) -> tuple[str, argparse.Namespace]:
     if name == "config":
         arguments.action = arguments.words.pop(0).lower() if arguments.words else ""
         if arguments.action not in ("get", "set"):
-            raise CommandLineError(f"[ERR] config needs get or set.\n{_example(name)}")
+            raise CommandLineError(f"[ERR] config needs get or set as its first argument.\n{_example(name)}")
     if not COMMANDS[name].is_local:
         environment.add_tls(arguments)
     notes = unused_options.notes(name, line.options, _takes_value(parser), arguments)
@@ -200,6 +200,8 @@ def _wrong_count(name: str, count: int) -> str:
         return f"has too many arguments. It takes {command.synopsis or 'none'}"
     words = ["host"] if command.takes_only_contact else command.synopsis.split()
     required = [word for word in words if word[0].isalpha() and word not in ("get", "set")]
+    if name == "add-node" and count == 1:
+        return "needs the address of a node of the cluster, after that of the new node"
     missing = (_ARGUMENT_NAMES.get(word, f"a {word}") for word in required[count : command.at_least])
     return f"needs {' and '.join(missing)}"
 
@@ -423,7 +425,8 @@ def _usage(name: str) -> str:
 
 
 def _unknown_command(name: str, line: Line | None = None) -> str:
-    close = difflib.get_close_matches(name.lower(), [*COMMANDS, "help"], n=1)
+    begun = [known for known, command in COMMANDS.items() if command.deletes_data and known.startswith(name.lower())]
+    close = begun or difflib.get_close_matches(name.lower(), [*COMMANDS, "help"], n=1, cutoff=0.65)
     is_safe = close and (close[0] == "help" or not COMMANDS[close[0]].deletes_data)
     advice = f"Did you mean '{close[0]}'?" if is_safe else f"Try: {called_name()} help"
     if name.lower() in _OTHER_NAMES:

@@ -150,6 +150,10 @@ class Console:
         if self.is_brief and not self._omissions:
             self.ok(text)
 
+    def count(self, number: int, noun: str) -> str:
+        """Return a text such as ``1 key``. A pipe always gets the plural, which scripts look for."""
+        return f"{number} {noun}{'' if number == 1 and self.is_brief else 's'}"
+
     def result(self, value: Mapping[str, object]) -> None:
         """Add fields to the document of ``--json``. The fields are printed also if the operation fails later."""
         self._result.update(value)

@@ -60,6 +60,8 @@ def _for_local_command(program: str, name: str, words: list[str]) -> str:
     if address is None or COMMANDS[name].at_most != 0:
         return ""
     lines = [f"{name} is for the test servers that 'up' starts on this machine, and takes no address."]
+    if name == "status":
+        lines = ["Without an address, status shows the test servers that 'up' has started on this machine."]
     if address.host in LOCAL_HOSTS:
         lines.append(
             f"If {address.port} is their first port: {shell_command(*program.split(), name, '--port', address.port)}"

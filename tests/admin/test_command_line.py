@@ -280,5 +280,12 @@ def test_typo_gets_no_suggestion_that_deletes_data(line: str) -> None:
     assert "Did you mean" not in str(error.value)
 
 
+@pytest.mark.parametrize("word", ["del", "delete"])
+def test_wish_to_delete_gets_no_unrelated_suggestion(word: str) -> None:
+    with pytest.raises(CommandLineError) as error:
+        parse([word, "a:1"])
+    assert "Did you mean" not in str(error.value)
+
+
 def test_option_y_accepts_the_plan() -> None:
     assert parse(["create", "-y", "a:1"])[1].yes

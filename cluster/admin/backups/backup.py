@@ -111,9 +111,13 @@ def _report(context: Context, contact: Address, path: str, moment: PointInTime, 
     console, shards = context.console, manifest.shards
     for shard in shards:
         keys, slots = sum(shard.keys.values()), len(shard.owned_slots)
-        console.line(f"{shard.address} -> {shard.file.name} | {keys} keys | {slots} slots | {shard.file.size} bytes")
+        console.line(
+            f"{shard.address} -> {shard.file.name} | {console.count(keys, 'key')} | {slots} slots | "
+            f"{shard.file.size} bytes"
+        )
     size = sum(file.size for file in manifest.files)
-    saved = f"Saved {manifest.key_count} keys of {len(shards)} shard(s) in {path}"
+    of_shards = console.count(len(shards), "shard") if console.is_brief else f"{len(shards)} shard(s)"
+    saved = f"Saved {console.count(manifest.key_count, 'key')} of {of_shards} in {path}"
     if console.has_left_out:
         console.error(f"[ERR] {saved}, but not all users. Use --no-users to back up without them.")
     else:

@@ -36,17 +36,17 @@ _TIMEOUT_S: Final = 60
 _PHRASES: Final = {
     Mismatch.MISSING: "is missing from {target}",
     Mismatch.EXTRA: "is missing from {source}",
-    Mismatch.TYPE: "has another type in {target}",
-    Mismatch.VALUE: "has another value in {target}",
-    Mismatch.GROUPS: "has other consumer groups, consumers or pending entries in {target}",
-    Mismatch.FIELD_TTL: "has a field with another expiry time in {target}",
-    Mismatch.TTL: "has another expiry time in {target}",
+    Mismatch.TYPE: "has a different type in {target}",
+    Mismatch.VALUE: "has a different value in {target}",
+    Mismatch.GROUPS: "has different consumer groups, consumers or pending entries in {target}",
+    Mismatch.FIELD_TTL: "has a field with a different expiry time in {target}",
+    Mismatch.TTL: "has a different expiry time in {target}",
     Mismatch.OPAQUE: "is undecided, because its bytes differ in {target}, and this program cannot decode its type",
 }
 _LIBRARY_PHRASES: Final = {
     Mismatch.MISSING: "is missing from a master of {target}",
     Mismatch.EXTRA: "is missing from a master of {source}",
-    Mismatch.VALUE: "has other code in {target}",
+    Mismatch.VALUE: "has different code in {target}",
 }
 _RESTLESS: Final = "is undecided, because it kept changing and never agreed with {target}"
 

@@ -180,7 +180,7 @@ class Follower:
             self._pending.append(point)
             self._confirm_points()
         if self._pending:
-            text = "The streams do not reach the restore points: a base is pending, or a stream is behind."
+            text = "New restore points cannot be used yet: a shard's base snapshot is not saved, or its recording lags."
             self._journal.lasting("lag", text, after_ms=_LAG_MS)
 
     def _read_users(self, point: Point) -> None:
@@ -224,7 +224,7 @@ class Follower:
         if self._usable is None:
             self._journal.say(f"The first restore point is {time_text(point.ended_ms)}.")
         self._usable = point
-        self._journal.resolved("lag", "The streams reach the restore points again.")
+        self._journal.resolved("lag", "New restore points can be used again.")
         self._journal.resolved(_DISK, "The disk works again.")
         if not self._journal.failures:
             self._reported_unix_ms = point.ended_ms
@@ -280,7 +280,7 @@ class Follower:
             self._has_told_backlog = True
             self._journal.say(
                 f"repl-backlog-size is {short_bytes(size)}. If a shard gets more writes than that while the backup is "
-                "interrupted, it needs a new base, and the time until then cannot be restored."
+                "interrupted, it needs a new base snapshot, and the time until then cannot be restored."
             )
 
     def _take_events(self) -> bool:
@@ -293,11 +293,11 @@ class Follower:
                 case Forked(position):
                     self._steering.note_fork(position.replid, self._context.now_ms())
                     if recorder.start.kind is not Kind.BASE:
-                        self._journal.note(f"The stream of {source.address} begins with a new base.")
+                        self._journal.note(f"The stream of {source.address} begins with a new base snapshot.")
                 case Stored(Base() as base):
                     self._catalog.add(base)
                     self._steering.note_base(base.replid, recorder.start.kind)
-                    self._journal.say(f"Saved a base of {short_bytes(base.size)} from {source.address}.")
+                    self._journal.say(f"Saved a base snapshot of {short_bytes(base.size)} from {source.address}.")
                     self._forget_unknown_before(base)
                     self._confirm_points()
                 case Stored(Segment() as segment):
@@ -339,7 +339,7 @@ class Follower:
             self._unknown[f"{name} {position.replid}"] = position
             text = (
                 f"The stream of {source} has the command {name.upper()}, which Hashslot cannot replay. "
-                "No later point can be restored until that shard has a new base."
+                "No later point can be restored until that shard has a new base snapshot."
             )
             self._journal.failing(f"{name} {position.replid}", text, is_warning=True)
 

@@ -94,15 +94,15 @@ def _show(console: Console, point: Point, at_ms: int | None) -> None:
     if at_ms is not None:
         console.line(f"Requested time: {time_text(at_ms)}")
     console.line(
-        f"Restore point:  {time_text(point.ended_ms)}. It has no write that was sent later, "
-        f"and all that were acknowledged {point.ended_ms - point.began_ms} ms earlier."
+        f"Restore point:  {time_text(point.ended_ms)}. It has every write that was acknowledged at least "
+        f"{point.ended_ms - point.began_ms} ms before that time, and none that was sent after it."
     )
     console.flush()
     console.result({"point": {"began_unix_ms": point.began_ms, "ended_unix_ms": point.ended_ms}})
 
 
 def _write_backup(console: Console, archive: Archive, catalog: Catalog, point: Point, directory: str) -> None:
-    console.info(f">>> Replaying {len(point.shards)} shard(s)")
+    console.info(f">>> Replaying {console.count(len(point.shards), 'shard')}")
     shards = []
     with contextlib.closing(replay.Replayer(directory)) as replayer:
         for number, (shard, position) in enumerate(zip(point.shards, point.positions, strict=True), 1):

@@ -75,7 +75,7 @@ def _search(chunks: Iterator[bytes], words: Sequence[bytes]) -> tuple[list[bytes
                 if command[0].lower() in names or any(word in command and word in keys_of(command) for word in words):
                     first, count = first or command, count + 1
         except StreamError as error:
-            raise Refused(f"[ERR] The backup has bytes that are no commands: {error}") from None
+            raise Refused(f"[ERR] The backup has data that cannot be read as commands: {error}") from None
         parser.release()
     return (first, count) if first else None
 

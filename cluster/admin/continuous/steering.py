@@ -267,7 +267,7 @@ class Steering:
         """Return whether to request a base now. Without these two checks, a full disk causes a fork each second."""
         needed = RESERVE_BYTES + max(last_size, source.number("used_memory_dataset") // _SNAPSHOT_SHARE)
         if situation.free_bytes < needed:
-            sizes = f"A base of {source.address} needs at least {short_bytes(needed >> 20 << 20)}"
+            sizes = f"A base snapshot of {source.address} needs at least {short_bytes(needed >> 20 << 20)}"
             orders.obstacles.append(Obstacle(f"The disk is full. {sizes}, and is taken when it has space."))
             return False
         now_ms = situation.now_ms

@@ -116,7 +116,8 @@ def _remedy(view: ClusterView, rows: Sequence[NodeRow]) -> str:
         if any(row.slot_ranges for row in view.absent):  # A replica may have the only copy of a shard.
             return f"{start}."
         name = rows[0].name if len(rows) == 1 else Placeholder("node")
-        return f"{start}. If a node will not return: {cli_command('del-node', view.contact.address, name)}"
+        which = "it" if len(rows) == 1 else "one"
+        return f"{start}. If {which} will not return: {cli_command('del-node', view.contact.address, name)}"
     ids = {row.node_id for row in rows}
     if not any(node.master_id in ids for node in view.nodes):
         return f"{start}. No replica can take over."

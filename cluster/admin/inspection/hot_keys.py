@@ -65,7 +65,12 @@ def show_hot_keys(context: Context, view: ClusterView, *, by: str, seconds: int,
         for name, node in sorted(weights, key=lambda key: (-weights[key], key[0]))[:count]
     ]
     console.result({"by": by, "seconds": seconds, "keys": rows})
-    show_table(console, (metric, "slot", "node", "key"), rows, "The sample has no key that this user may read.")
+    show_table(
+        console,
+        (metric, "slot", "node", "key"),
+        rows,
+        "No key that this user may read was used.",
+    )
     return True
 
 

@@ -226,7 +226,7 @@ class _Import:
             problems.append("The items listed above were skipped.")
         if problems:
             raise Refused(f"[ERR] Imported {counts['imported']} keys. " + " ".join(problems))
-        console.ok(f"[OK] Imported {counts['imported']} keys.")
+        console.ok(f"[OK] Imported {console.count(counts['imported'], 'key')}.")
 
     # The keys
 

@@ -88,7 +88,7 @@ def check_files(console: Console, files: RestoreFiles, loader: KeyLoader | None,
     if options.slots is not None:
         files.keep_only(options.slots)
         files.takes_hidden_keys = True
-    console.info(f">>> Checking {len(files.files)} RDB files")
+    console.info(f">>> Checking {console.count(len(files.files), 'RDB file')}")
     while True:
         try:
             plan = _scan_files(console, files, loader, options)
@@ -233,7 +233,7 @@ def _require_same_time(console: Console, files: RestoreFiles, plan: Plan, loader
                         relation = f"{abs(lead_ms) / 1000:.0f} seconds {'ahead of' if lead_ms > 0 else 'behind'}"
                         raise Refused(
                             f"[ERR] The clock of {node.address} is {relation} this machine, so the key "
-                            f"{key_text(entry)} has expired by only one of them.",
+                            f"{key_text(entry)} has expired by one clock, but not by the other.",
                             SET_THE_CLOCKS,
                         )
 

@@ -101,7 +101,7 @@ def require_same_setup(context: Context, pairs: Sequence[Pair], allow: bool) -> 
         advice = "".join(f"\n  {command}" for command in commands)
         raise Refused(
             "[ERR] The new nodes differ from the old ones. Nothing was changed." + "".join(f"\n  {t}" for t in losses),
-            hint=f"Make them equal, or accept the differences with --allow-differences.{advice}",
+            hint=f"Configure them alike, or accept the differences with --allow-differences.{advice}",
         )
     for loss in losses:
         context.console.warn(f"   [WARNING] {loss}")

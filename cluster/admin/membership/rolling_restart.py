@@ -310,7 +310,7 @@ def _require_login(name: str, error: AdminError | None) -> None:
     if Absence.of(error) is Absence.LOGIN_REFUSED:
         raise Refused(
             f"[ERR] {_STOPPED}: {name} {absences.describe(error)}.",
-            hint="It runs with another password than the other nodes. Put the former one back into its files, and "
+            hint="Its password differs from that of the other nodes. Put the former one back into its files, and "
             "restart it.\nA password must be changed while the nodes run: see docs/how-to/security.md.",
         )
 

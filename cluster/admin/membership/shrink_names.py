@@ -61,7 +61,7 @@ def node_named(
         if entries[entry] is None and (unsure := without_entry(view, entries)):
             ids = ", ".join(f"{node.node_id} at {node.address}" for node in unsure)
             raise Refused(
-                f"[ERR] No node is sure that it is {entry}. Nothing was changed.",
+                f"[ERR] It is unclear which node is {entry}. Nothing was changed.",
                 hint="If addresses have just changed, wait until the old DNS records expire, and try again.\n"
                 f"Or name the node by its id: {ids}",
             )

@@ -81,7 +81,8 @@ def spread(context: Context, view: ClusterView, accept: bool) -> bool:
         show_plan(context, members, changes)
     console.info(f">>> Masters per {kind}")
     for name in names:
-        console.line(f"{name}: {before[name]} -> {after[name]}")
+        if before[name] or after[name] or not console.is_brief:
+            console.line(f"{name}: {before[name]} -> {after[name]}")
     with console.redis_cli_lines():
         for master, replica in moves.items():
             console.line(f"Promote {replica.address} in place of {master.address}")
@@ -134,7 +135,7 @@ def _best_replica(context: Context, view: ClusterView, master: ClusterNode) -> C
     if not replicas:
         raise Refused(
             f"[ERR] {master.address} has no replica that can take over.",
-            hint="Name one. That overrides cluster-replica-no-failover, and prints the remedy for any other cause."
+            hint="Name a replica. That overrides cluster-replica-no-failover, or shows any other obstacle."
             if master.replica_count
             else _doctor_hint(view),
         )

@@ -205,7 +205,7 @@ def colliding(cluster: ModelCluster) -> None:
         (disagreeing, "ERR: the nodes disagree about the owners of some slots"),
         (half_migrated, "ERR: slots are left open by a migration: [7]"),
         (uncovered, "ERR: 10.0.0.1:7000 refuses queries: cluster_state is fail"),
-        (unprotected, "ERR: 10.0.0.1:7000 has no replica: if it dies, its 5461 slots are gone"),
+        (unprotected, "ERR: 10.0.0.1:7000 has no replica: if it dies, no node can serve its 5461 slots"),
         (side_by_side, "WARNING: 10.0.0.1:7001 is on the same host as its master 10.0.0.1:7000"),
         (colliding, "WARNING: 2 masters share the config epoch 2"),
     ],

@@ -94,7 +94,9 @@ class Refill:
         server, cluster = self._server, self._server.cluster
         files, may_refill, replicas = plan.files, plan.may_refill, self.replicas
         if replicas.unfinished >= UNFINISHED_MAX:
-            server.log.warning(f"{UNFINISHED_MAX} starts have ended during a refill. Starting without one.")
+            server.log.warning(
+                f"{UNFINISHED_MAX} starts were interrupted during a refill from a replica. Skipping the refill."
+            )
             self.has_missed_data = files.history is None
             replicas.note_refill(is_finished=True)
         if cluster is None and not replicas.addresses:
