@@ -38,7 +38,7 @@ def test_failover_force_promotes_an_empty_replica(cluster: ClusterFixture) -> No
     cluster.wait_ok()
 
     assert replica.call("SET", "{06S}", "new") == b"OK"
-    assert "What is missing here is lost" in replica.log_text()
+    assert "The missing keys are lost" in replica.log_text()
     assert_failover(replica.port, cause="command", loss="incomplete-copy", without_master_ms=None)
     cluster.nodes[0].restart()
     eventually(lambda: cluster.replicas_of(replica) == [cluster.nodes[0]])

@@ -117,7 +117,7 @@ def test_cluster_failover_needs_takeover_on_a_replica_without_the_data_of_its_li
     effects = order(bench, TAKEOVER)
 
     assert bench.myself.is_master
-    assert any("What is missing here is lost" in line for line in logged(effects))
+    assert any("The missing keys are lost" in line for line in logged(effects))
 
 
 def test_cluster_failover_takeover_deletes_keys_left_from_the_replicas_former_shard() -> None:
@@ -141,7 +141,7 @@ def test_cluster_failover_force_lets_a_replica_without_data_replace_a_failed_mas
         effects = bench.hear(bench.find(letter), MessageType.FAILOVER_AUTH_ACK, EMPTY)
 
     assert bench.myself.is_master
-    assert any("What is missing here is lost" in line for line in logged(effects))
+    assert any("The missing keys are lost" in line for line in logged(effects))
 
 
 def test_manual_failover_takes_the_offset_only_from_its_own_masters_message_with_the_paused_flag() -> None:
