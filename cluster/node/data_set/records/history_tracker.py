@@ -37,7 +37,7 @@ class HistoryTracker:
         self._branch: Span | None = None
         self._synced_position: Span | None = None
         self._synced_version: tuple[int, int] | None = None
-        self._lacks_record = self._has_replicated = False
+        self._lacks_record = self._is_recorded = False
 
     @property
     def version(self) -> tuple[int, int]:
@@ -172,11 +172,18 @@ class HistoryTracker:
     def for_heading(self) -> tuple[ReplicationHistory, bool]:
         """Return the history for the file, and whether its position is that of a load or a sync, which expiry keeps.
 
-        A server that has never replicated has none, so that its file stays as Redis writes it.
+        A server that was never replicated or backed up has none, so that its file stays as Redis writes it.
         """
-        self._has_replicated |= self._server.replication.feed.backlog is not None or bool(self.loaded.ancestors)
-        history = self.present() if self._has_replicated else ReplicationHistory()
+        self._is_recorded |= self._server.replication.feed.backlog is not None or bool(self.loaded.ancestors)
+        history = self.present() if self._is_recorded else ReplicationHistory()
         return history, self.version in (self._loaded_version, self._synced_version)
+
+    def for_backup(self) -> ReplicationHistory:
+        """Return the history, and keep it in the file. By that, ``backup --keep`` knows the server after a restart."""
+        self._is_recorded = True
+        self._server.aof.marks.invalidate()
+        self.tick()
+        return self.present()
 
     def note_start(self) -> None:
         """Put the position into the append-only file before a client sees the data."""
