@@ -19,13 +19,13 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import shlex
 import stat
 from types import TracebackType
 from typing import BinaryIO, Final, Literal
 
 from cluster.base.errors import reason_of
 from cluster.base.machine import MACHINE
+from cluster.base.shell_commands import as_argument, shell_command
 
 _DIRECTORY_NOT_OPENED: Final = frozenset({errno.EISDIR, errno.EACCES, errno.EPERM})
 _DIRECTORY_NOT_SYNCED: Final = frozenset({errno.EINVAL, errno.EBADF, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOSYS})
@@ -110,7 +110,7 @@ def reason_with_owner(failure: BaseException, path: str) -> str:
         for each in (path, os.path.dirname(path)):  # A directory of another user hides its files.
             with contextlib.suppress(OSError):
                 if (owner := MACHINE.files.stat(each).st_uid) != os.geteuid():
-                    command = f"chown -R {os.geteuid()} {shlex.quote(os.path.dirname(path))}"
+                    command = shell_command("chown", os.geteuid(), as_argument(each))  # -R could hit all of /tmp or /.
                     return f"{reason_of(failure)}. The owner of {each} is the user with id {owner}. Run: {command}"
     return reason_of(failure)
 

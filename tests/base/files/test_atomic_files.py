@@ -144,4 +144,4 @@ def test_permission_error_names_the_other_owner_and_chown(tmp_path: Path, monkey
     monkeypatch.setattr(os, "geteuid", lambda: 4242)
 
     reason = reason_with_owner(denied, str(path))
-    assert f"{path} is the user with id {path.stat().st_uid}" in reason and f"chown -R 4242 {tmp_path}" in reason
+    assert f"{path} is the user with id {path.stat().st_uid}" in reason and f"chown 4242 {path}" in reason
