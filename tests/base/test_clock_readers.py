@@ -19,7 +19,7 @@ READERS = {
     "commands/stream_reading.py": "the idle time of an entry",
     "node/data_set/safety/comparison.py": "expired keys",
     "node/data_set/safety/files.py": "expired keys",
-    "node/data_set/records/ignored_files.py": "expired keys",
+    "node/data_set/safety/samples.py": "expired keys",
     "node/monitoring/info.py": "server_time_usec and lru_clock",
     "node/persistence/snapshot_loader.py": "expired keys",
     "node/faults/set_time.py": "the length of a step",

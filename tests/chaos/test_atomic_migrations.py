@@ -249,7 +249,7 @@ def test_no_key_returns_from_the_old_snapshots_of_the_source_and_its_replica() -
 
 
 @pytest.mark.ci
-def test_a_backup_from_before_a_move_keeps_its_keys_in_a_safety_snapshot() -> None:
+def test_a_backup_from_before_a_migration_keeps_its_keys_and_shows_their_slot_as_open() -> None:
     with ClusterFixture(masters=2, save="3600 1") as cluster:
         move = Move(cluster.prevent_failovers())
         source = move.source
@@ -263,9 +263,8 @@ def test_a_backup_from_before_a_move_keeps_its_keys_in_a_safety_snapshot() -> No
         dump.write_bytes(backup)
         for _ in range(2):  # At the second start, the file is older than nodes.conf.
             source.start()
-            eventually(lambda: source.call("DBSIZE") == 0, ignore=NOT_YET)
-            eventually(lambda: f"Saved {KEYS} keys to the safety snapshot" in source.log_text())
-            assert b"-<-" not in source.call("CLUSTER", "NODES")
+            assert eventually(lambda: [source.call("DBSIZE")], ignore=NOT_YET) == [KEYS]
+            assert b"-<-" in source.call("CLUSTER", "NODES")  # As in Redis, so check reports it, and fix moves them.
             source.kill9()
 
 
