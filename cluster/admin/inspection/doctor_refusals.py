@@ -6,7 +6,6 @@ changes nothing, because the key does not exist. If the CLI's user may not send 
 
 from __future__ import annotations
 
-import itertools
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -24,7 +23,7 @@ from cluster.admin.nodes.memory import used_bytes
 from cluster.admin.nodes.node_config import redis_cli
 from cluster.base.machine import MACHINE
 from cluster.base.shell_commands import cli_command
-from cluster.slots.hashing import key_slot
+from cluster.slots.hash_tags import tag_of_slot
 
 _PROBE_TIMEOUT_S: Final = 5.0
 _NO_REPLY: Final = "no reply"
@@ -52,9 +51,8 @@ def _write_refusal(report: Diagnostics) -> str:
     is_down = report.text("cluster_state") == "fail" or report.text("durable_state") not in ("", "ok")
     if not (slots or is_standalone) or is_down:
         return ""
-    name = f"hashslot-doctor:{MACHINE.process.random_bytes(16).hex()}"
-    keys = (f"{name}:{number}".encode() for number in itertools.count())
-    key = next(key for key in keys if is_standalone or key_slot(key) in slots)
+    name = MACHINE.process.random_bytes(16).hex().encode()
+    key = b"hashslot-doctor:{%b}%b" % (tag_of_slot(min(slots, default=0)), name)
     try:
         reply = exchange(node.link, "SET", key, "", "XX", timeout_s=_PROBE_TIMEOUT_S)
     except NodeError as error:
