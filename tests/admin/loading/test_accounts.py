@@ -72,7 +72,7 @@ def test_target_whose_clock_is_ahead_gets_no_keys_that_it_would_drop(source: Ser
 
         with pytest.raises(Refused, match=r"1[12]\d seconds ahead"):
             tool("import", target.address, "--from", source.address)
-        with pytest.raises(Refused, match="'session' has expired by only one"):
+        with pytest.raises(Refused, match="'session' has expired by one clock"):
             tool("restore", target.address, saved(source, tmp_path / "short.rdb"))
         assert target.call("DBSIZE") == 0
 
