@@ -168,6 +168,8 @@ def _refuse_lowest(number: int) -> None:
 @command("lrem")
 def lrem(client: Session, argv: list[bytes]) -> bytes:
     count = parse_integer(argv[2])
+    if count < -INT64_MAX and client.is_master_link:
+        count = 0  # Redis 7.0 accepts this count, and removes all matches.
     _refuse_lowest(count)
     elements = client.db.list_to_change(argv[1])
     return integer(elements.remove(argv[3], count)) if elements.exists() else ZERO

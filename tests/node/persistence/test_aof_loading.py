@@ -222,6 +222,12 @@ def test_a_write_that_fails_ends_the_load(loader: ServerHarness, failing: tuple,
     assert load(loader, data, truncated=True) == (LoadResult.FAILED, data)
 
 
+def test_lrem_with_the_lowest_count_of_redis_7_0_is_loaded(loader: ServerHarness) -> None:
+    data = encode("RPUSH", "l", "a", "b", "a") + encode("LREM", "l", -(2**63), "a")
+    assert load(loader, data, truncated=False) == (LoadResult.OK, data)
+    assert loader.connect().ask("LRANGE", "l", 0, -1) == encode("b")
+
+
 def test_bless_and_himport_of_redis_8_12_are_loaded(loader: ServerHarness) -> None:
     payload = bytes.fromhex("1d000d0d0000000200816102816202ff0d0d0000000300000101010201ff1100") + bytes(8)
     data = encode("RESTORE", "h", 0, payload, "REPLACE") + encode("BLESS", "SET", "h", "NO-EVICT")
