@@ -44,8 +44,9 @@ class ArrivedKeys:
             try:
                 problem = self._loss(target, counts)
             except NodeError as error:
-                problem = f"It is unknown whether {target.master.address} has kept them. {' '.join(str(error).split())}"
-            if problem and counts.total():
+                cause = " ".join(str(error).split())
+                problem = f"It is unknown whether {target.master.address} has kept them. {cause}" if +counts else ""
+            if problem:
                 self._context.console.left_out("key", "*", problem)
         self._accounts.clear()
         self._counts.clear()

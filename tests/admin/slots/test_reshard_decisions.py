@@ -212,7 +212,7 @@ TO_HASHSLOT = on("B", info=HASHSLOT)
     formats("Valkey 9 to Hashslot", server("A", "v9.0.0", 80), TO_HASHSLOT, is_readable=True),
     formats("Redis 8.8 to Hashslot", server("A", "8.8.0", 14), TO_HASHSLOT, is_readable=True),
     formats("Redis 8.10 to Hashslot", server("A", "8.10.0", 15), TO_HASHSLOT, is_readable=True),
-    formats("later Redis to Hashslot", server("A", "9.0.0", 16), TO_HASHSLOT, is_readable=False),
+    formats("later Redis to Hashslot", server("A", "9.0.0", 18), TO_HASHSLOT, is_readable=False),
     succeeds("slots without keys", ONE, server("A", "7.2.0", 11), server("B", "7.0.15", 10), has("A", K1), sends=ANY),
     succeeds(
         "atomic migration",
@@ -240,7 +240,7 @@ TO_HASHSLOT = on("B", info=HASHSLOT)
         on("A", modules=("bf",), types={K1: "bloom"}),
         has("A", K1),
         TO_HASHSLOT,
-        says="the value of a module",
+        says="another type that Hashslot lacks",
     ),
 )
 def test_reshard_refuses_keys_that_the_target_cannot_read(row: Row) -> None:
