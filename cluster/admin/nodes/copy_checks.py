@@ -19,8 +19,10 @@ from cluster.admin.errors import Refused
 from cluster.admin.nodes.clocks import Clock, read_with_clock
 from cluster.admin.nodes.durable_shards import rules_in
 from cluster.admin.nodes.plain_shards import has_plain_port
+from cluster.admin.nodes.versions import is_hashslot
 
-_EXPIRING: Final = re.compile(r"(?:expires|subexpiry|keys_with_volatile_items)=[1-9]")
+_EXPIRING_KEYS: Final = re.compile(r"expires=[1-9]")
+_EXPIRING_HASHES: Final = re.compile(r"(?:subexpiry|keys_with_volatile_items)=(\d{1,20})")
 _EMPTYING_CALLS: Final = re.compile(rb"^cmdstat_(?:flushall|flushdb|swapdb):calls=(\d{1,20})", re.MULTILINE)
 SET_THE_CLOCKS: Final = "Nothing was changed. Synchronise the clocks, for example with NTP, and repeat the command."
 
@@ -35,8 +37,18 @@ class Survey(NamedTuple):
     is_durable: bool = False
 
     @property
-    def has_expiring_keys(self) -> bool:
-        return any(_EXPIRING.search(text) for name, text in self.info.items() if name.startswith("db"))
+    def may_have_ttls(self) -> bool:
+        return bool(_EXPIRING_KEYS.search(_keyspace(self.info))) or may_have_expiring_fields(self.info)
+
+
+def may_have_expiring_fields(info: Mapping[str, str]) -> bool:
+    """Return whether a node may have a hash with expiring fields. Hashslot does not count them under redis-7.0."""
+    counts = _EXPIRING_HASHES.findall(keyspace := _keyspace(info))
+    return any(map(int, counts)) if counts else bool(keyspace) and is_hashslot(info)
+
+
+def _keyspace(info: Mapping[str, str]) -> str:
+    return " ".join(text for name, text in info.items() if name.startswith("db"))
 
 
 def survey(link: Link) -> Survey:
@@ -53,13 +65,13 @@ def survey(link: Link) -> Survey:
 def require_fit(sources: Sequence[Survey], targets: Sequence[Survey], *, copies_deadlines: bool = True) -> None:
     """Raise Refused unless the keys of ``sources`` can be copied to ``targets`` and stay there.
 
-    ``copies_deadlines`` is False for MIGRATE, which sends the time that a key has left, and so needs no equal clocks.
+    ``copies_deadlines`` is False for MIGRATE, which sends the time that a key has left.
     """
     for node in (*sources, *targets):
         require_data_server(node)
     require_apart(sources, targets)
     if copies_deadlines and (hazard := clock_hazard(sources, targets)):
-        raise Refused(f"[ERR] Keys would expire early, because {hazard}.", SET_THE_CLOCKS)
+        raise Refused(f"[ERR] Keys could expire early, because {hazard}.", SET_THE_CLOCKS)
 
 
 def require_data_server(node: Survey) -> None:
@@ -89,7 +101,7 @@ def clock_hazard(sources: Iterable[Survey], targets: Sequence[Survey]) -> str:
     For example, a key has 100 seconds left on A, and the clock of B is two minutes ahead. B acknowledges the key and
     drops it.
     """
-    for source in filter(lambda node: node.has_expiring_keys, sources):
+    for source in filter(lambda node: node.may_have_ttls, sources):
         for target in targets:
             if source.clock and target.clock and (lead_ms := target.clock.lead_ms(source.clock)):
                 return f"the clock of {target.address} is {lead_ms / 1000:.0f} seconds ahead of {source.address}"

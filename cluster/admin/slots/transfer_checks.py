@@ -15,7 +15,7 @@ from cluster.admin.cli_context import Context
 from cluster.admin.connection import read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.inspection.copy_config import copy_command
-from cluster.admin.nodes.copy_checks import require_fit, survey
+from cluster.admin.nodes.copy_checks import SET_THE_CLOCKS, clock_hazard, require_fit, survey
 from cluster.admin.nodes.databases import require_databases
 from cluster.admin.nodes.durable_shards import rules_of
 from cluster.admin.nodes.memory import may_evict_for, used_bytes
@@ -24,7 +24,7 @@ from cluster.admin.nodes.versions import is_hashslot, is_valkey, release
 from cluster.admin.nodes.view import ClusterNode
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.atomic_migration import Shard
-from cluster.admin.slots.migration_checks import require_readable
+from cluster.admin.slots.migration_checks import hash_with_expiring_fields, require_readable
 from cluster.admin.slots.slot_costs import keys_by_slot, memory_by_slot
 
 _NOTHING, _SNAPSHOTS, _AOF = range(3)
@@ -57,7 +57,7 @@ def require_safe(
     for route in context.console.track("Checking the plan", routes):
         source, target = route.source.master, route.target.master
         if not route.is_open:
-            require_fit([survey(source.link)], [survey(target.link)], copies_deadlines=route.is_atomic)
+            _require_fit_nodes(route)
         for member in () if route.is_open else route.target.members:  # A Redis replica would use database 0 instead.
             require_databases(source, member)
         require_readable(source, target, set(route.slots), is_key_by_key=not route.is_atomic)
@@ -73,6 +73,17 @@ def require_safe(
     for shard, its_routes in arrivals.items():
         missing_libraries(context, [route.source.master for route in its_routes], shard.master)
         _require_memory(its_routes, (keepers or {}).get(shard.master.node_id, shard.members))
+
+
+def _require_fit_nodes(route: Route) -> None:
+    """MIGRATE sends the time that a key has left, but the expiry times of a hash's fields stay absolute."""
+    source, target = survey(route.source.master.link), survey(route.target.master.link)
+    require_fit([source], [target], copies_deadlines=route.is_atomic)
+    if hazard := clock_hazard([source], [target]):
+        if (key := hash_with_expiring_fields(route.source.master, source.info, set(route.slots))) is not None:
+            raise Refused(
+                f"[ERR] Fields of the hash {printable_name(key)} would expire early, because {hazard}.", SET_THE_CLOCKS
+            )
 
 
 def _require_durability(source: ClusterNode, target: ClusterNode) -> None:

@@ -96,6 +96,23 @@ def test_slots_move_key_by_key_to_a_clock_that_is_ahead_and_doctor_names_it() ->
         assert target.call("TTL", "a") > 50
 
 
+@pytest.mark.ci
+def test_hash_with_expiring_fields_does_not_move_to_a_clock_that_is_ahead() -> None:
+    with ClusterFixture(masters=2) as cluster, OurNode() as server:
+        donor = cluster.prevent_failovers().master_of(slot := key_slot(b"a"))
+        target = next(node for node in cluster.nodes if node is not donor)
+        donor.call("HSET", "a", "short", 1, "lasting", 2)
+        donor.call("HEXPIRE", "a", 100, "FIELDS", 1, "short")
+        advance(target, 120), advance(server, 120)
+
+        with pytest.raises(Refused, match="Fields of the hash a would expire early"):
+            tool("reshard", donor.address, "--to", target.address, "--ranges", slot, "--yes")
+        with pytest.raises(Refused, match="expire early"):
+            tool("import", server.address, "--from", donor.address)
+
+        assert donor.call("HLEN", "a") == 2
+
+
 @pytest.mark.parametrize(
     "words", ["import {} --from a:1", "-u {} import --from a:1", "restore {} x", "call redis://a,{} FLUSHDB"]
 )
