@@ -192,19 +192,18 @@ class Backup:
 
     def states(self) -> Iterator[tuple[int, States]]:
         """Yield all keys in batches, each with its database. ``lacking`` knows the keys that were yielded."""
-        add = self._names.add
         for portion in filter(None, self._files.checked_entries()):
             entries = [entry for _, entry in portion]
             if self._only_database in (None, entries[0].database):
                 database = entries[0].database if self._only_database is None else 0
                 footer = entries[0].version.to_bytes(10, "little")  # Its checksum is zero.
                 for batch in bounded(entries, [entry.size for entry in entries]):
-                    for entry in batch:
-                        add(database, entry.key)
-                    yield (
-                        database,
-                        {e.key: (e.body + footer, -1 if e.expire_ms is None else e.expire_ms) for e in batch},
-                    )
+                    states: States = {
+                        key: (body + footer, -1 if expire_ms is None else expire_ms)
+                        for _, key, body, _, expire_ms, _, _ in batch
+                    }
+                    self._names.add(database, states)
+                    yield database, states
 
     def keep(self, database: int, states: Iterable[tuple[bytes, State]]) -> None:
         try:
@@ -225,8 +224,7 @@ class Backup:
         return self._kept.execute(f"SELECT {columns} FROM kept WHERE db = ? AND key = ?", (database, key)).fetchone()
 
     def lacking(self, database: int, keys: Sequence[bytes]) -> list[bytes]:
-        has = self._names.has
-        return [key for key in keys if not has(database, key)]
+        return self._names.lacking(database, keys)
 
     def libraries(self) -> Libraries:
         return {text_of(name): {text_of(code)} for name, code in self._files.libraries.items()}

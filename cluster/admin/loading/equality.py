@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import enum
-from typing import Any
+from typing import Any, Final
 
 from cluster.admin.loading.payloads import FOOTER_BYTES, CannotHold, Entry, decoded, without_records
 from cluster.admin.nodes.clocks import TOLERANCE_MS
@@ -20,7 +20,16 @@ from cluster.store.keyspace.lists import ListValue
 from cluster.store.keyspace.sets import SetValue
 from cluster.store.keyspace.sorted_sets import SortedSetValue
 from cluster.store.keyspace.streams import StreamValue
+from cluster.store.persistence import listpack
 from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
+from cluster.store.persistence.rdb_format import RdbType
+
+_SET_TYPES: Final = frozenset({RdbType.SET, RdbType.SET_LISTPACK})
+_HASH_TYPES: Final = frozenset({RdbType.HASH, RdbType.HASH_LISTPACK})
+_LIST_TYPE: Final = RdbType.LIST_QUICKLIST_2
+_ONE_STRING_TYPES: Final = frozenset(
+    {RdbType.STRING, RdbType.SET_INTSET, RdbType.SET_LISTPACK, RdbType.HASH_LISTPACK, RdbType.ZSET_LISTPACK}
+)
 
 
 class Mismatch(enum.Enum):
@@ -37,16 +46,44 @@ class Mismatch(enum.Enum):
 
 
 def is_same_payload(one: bytes, other: bytes) -> bool:
-    """Return True for two replies to DUMP with the same bytes, or the same string. False proves nothing.
+    """Return True for two replies to DUMP with the same bytes, or the same usual value. False proves nothing.
 
-    Most values take this fast way. Servers differ in the footer, and in how they compress a string.
+    Most values take this fast way, which builds no value. Servers differ in the footer, in how they compress, in the
+    order of a hash table, and in the size up to which they use a listpack.
     """
-    if one[0] or other[0]:
-        return one[:-FOOTER_BYTES] == other[:-FOOTER_BYTES]
+    code, other_code = one[0], other[0]
+    if one[:-FOOTER_BYTES] == other[:-FOOTER_BYTES]:
+        return True
     try:
-        return one[:-FOOTER_BYTES] == other[:-FOOTER_BYTES] or Cursor(one, 1).string() == Cursor(other, 1).string()
+        if code == other_code and code in _ONE_STRING_TYPES:
+            if Cursor(one, 1).string() == Cursor(other, 1).string():
+                return True
+        if code in _SET_TYPES and other_code in _SET_TYPES:
+            return set(_texts(one, 1)) == set(_texts(other, 1))
+        if code in _HASH_TYPES and other_code in _HASH_TYPES:
+            ones, others = _texts(one, 2), _texts(other, 2)
+            return ones == others or _pairs(ones) == _pairs(others)
+        return code == other_code == _LIST_TYPE and _nodes(one) == _nodes(other)
     except (RdbError, ShortRead):
         return False
+
+
+def _texts(payload: bytes, per_element: int) -> list[bytes]:
+    """Return the members of a set, or the fields and values of a hash."""
+    cursor = Cursor(payload, 1)
+    if payload[0] in _ONE_STRING_TYPES:
+        return listpack.decode(cursor.string())
+    return [cursor.string() for _ in range(per_element * cursor.length())]
+
+
+def _pairs(texts: list[bytes]) -> dict[bytes, bytes]:
+    return dict(zip(texts[::2], texts[1::2], strict=False))
+
+
+def _nodes(payload: bytes) -> list[tuple[int, bytes]]:
+    """Return the kind and the bytes of each node of a list."""
+    cursor = Cursor(payload, 1)
+    return [(cursor.length(), cursor.string()) for _ in range(cursor.length())]
 
 
 def value_mismatch(first: Entry, second: Entry, now_ms: int, *, is_replicated: bool = False) -> Mismatch | None:

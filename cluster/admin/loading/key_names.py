@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-import zlib
+import struct
 from collections import defaultdict
+from collections.abc import Iterable
 from typing import Final
+from zlib import crc32
 
 _BUCKETS: Final = 1 << 15
+_pack: Final = struct.Struct("<q").pack
 
 
 class KeyNames:
@@ -15,17 +18,17 @@ class KeyNames:
     def __init__(self) -> None:
         self._buckets: dict[int, bytearray] = defaultdict(bytearray)
 
-    def add(self, database: int, key: bytes) -> bool:
-        """Add a name. Return False if the set has it already."""
-        bucket, digest = self._place(database, key)
-        if digest in bucket:
-            return False
-        bucket += digest
-        return True
+    def add(self, database: int, keys: Iterable[bytes]) -> list[bytes]:
+        """Add names. Return those that the set has had already."""
+        buckets, known = self._buckets, []
+        for key in keys:
+            bucket, digest = buckets[crc32(key) % _BUCKETS], _pack(hash(key) ^ database)
+            if bucket.find(digest) < 0:
+                bucket += digest
+            else:
+                known.append(key)
+        return known
 
-    def has(self, database: int, key: bytes) -> bool:
-        bucket, digest = self._place(database, key)
-        return digest in bucket
-
-    def _place(self, database: int, key: bytes) -> tuple[bytearray, bytes]:
-        return self._buckets[zlib.crc32(key) % _BUCKETS], (hash(key) ^ database).to_bytes(8, signed=True)
+    def lacking(self, database: int, keys: Iterable[bytes]) -> list[bytes]:
+        buckets = self._buckets
+        return [key for key in keys if buckets[crc32(key) % _BUCKETS].find(_pack(hash(key) ^ database)) < 0]

@@ -1,11 +1,12 @@
 """Many keys or elements of a snapshot in one call, and packed values.
 
 The C reads and writes the usual keys, and leaves each other key to its caller in ``cluster/store/persistence``. The
-references leave more keys to the caller: they read only simple strings, write no key and pack no value.
+references leave more keys to the caller: they read only short values, write no key and pack no value.
 """
 
 from __future__ import annotations
 
+import contextlib
 import marshal
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -21,6 +22,11 @@ Run = tuple[bytes, int, bytes | None, Any]
 """Encoded keys and their number; then a key that the caller must encode, or None, and its value."""
 
 _STRING_TYPE: Final = 0
+_ONE_STRING_TYPES: Final = frozenset({_STRING_TYPE, 11, 16, 17, 20})
+"""Strings, intsets, and the listpacks of hashes, sorted sets and sets."""
+_IDLE_OPCODE, _FREQUENCY_OPCODE, _EXPIRY_OPCODE = 0xF8, 0xF9, 0xFC
+_USE_OPCODES: Final = (_IDLE_OPCODE, _FREQUENCY_OPCODE)
+_INTEGER, _COMPRESSED = 0xC0, 0xC3
 _ENTRY_OVERHEAD_BYTES: Final = 8
 
 
@@ -49,8 +55,54 @@ def read_keys_in_python(
     return keys, position
 
 
-def _cut_nothing(_data: bytes, position: int, _most: int, *_options: object) -> tuple[list[Any], int, int]:
-    return [], position, 0
+def cut_entries_in_python(
+    data: bytes, position: int, most: int, database: int, version: int, *_chunking: object
+) -> tuple[list[Any], int, int]:
+    """Implement :data:`cut_entries` for short names whose value is stored as one short string. It makes no chunks."""
+    rows: list[Any] = []
+    with contextlib.suppress(IndexError):
+        while len(rows) != most:
+            at, expire_ms = position, None
+            if data[at] == _EXPIRY_OPCODE:
+                at, expire_ms = at + 9, int.from_bytes(data[at + 1 : at + 9], "little", signed=True)
+            if data[at] in _USE_OPCODES:
+                at = at + 2 if data[at] == _FREQUENCY_OPCODE else _short_length(data, at + 1)[1]
+            if data[at] not in _ONE_STRING_TYPES:
+                break
+            key_size, key_start = (data[at + 1], at + 2) if data[at + 1] < 64 else _short_length(data, at + 1)
+            start = key_start + key_size
+            if (size := data[start]) < 64:
+                end = start + 1 + size
+            else:
+                size, end = _stored_string(data, start)
+            if end > len(data):
+                break
+            body = data[at : at + 1] + data[start:end]
+            rows.append(
+                (database, data[key_start:start], body, version, None if expire_ms == -1 else expire_ms, size, 0)
+            )
+            position = end
+    return rows, position, 0
+
+
+def _short_length(data: bytes, at: int) -> tuple[int, int]:
+    """Return a length of up to 14 bits, and the position after it. Raises IndexError for any other."""
+    if data[at] >= 128:
+        raise IndexError
+    return (data[at], at + 1) if data[at] < 64 else ((data[at] & 0x3F) << 8 | data[at + 1], at + 2)
+
+
+def _stored_string(data: bytes, at: int) -> tuple[int, int]:
+    """Return the size of a short string without compression, and the position after it. Raises IndexError."""
+    if data[at] == _COMPRESSED:
+        stored, at = _short_length(data, at + 1)
+        size, at = _short_length(data, at)
+        return size, at + stored
+    if _INTEGER <= data[at] < _COMPRESSED:
+        end = at + 1 + (1 << data[at] - _INTEGER)
+        return len(str(int.from_bytes(data[at + 1 : end], "little", signed=True))), end
+    size, at = _short_length(data, at)
+    return size, at + size
 
 
 def one_by_one(values: dict[bytes, Any], *_options: object) -> Iterator[Run]:
@@ -111,7 +163,7 @@ def _unpack_nothing(_packed: PackedValue) -> list[Any]:
 
 
 read_keys: Final = chosen("read_keys", read_keys_in_python)
-cut_entries: Final = chosen("cut_entries", _cut_nothing)
+cut_entries: Final = chosen("cut_entries", cut_entries_in_python)
 """``cut_entries(data, position, most, database, version)`` returns the fields of the next usual keys as in
 rdb_entries.py, the position after them, and the bytes that the following key is known to lack. With ``routes``,
 ``now_ms`` and ``chunked_slots`` of EntryParser as further arguments, it adds chunks, which can exceed ``most``."""

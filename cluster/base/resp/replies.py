@@ -22,6 +22,8 @@ ELEMENTS_MAX: Final = 10_000_000
 NESTING_MAX: Final = 100
 _KEPT_BYTES_MAX: Final = 4096
 """A longer string leaves the buffer at once, or each idle connection would hold its last reply."""
+_RUN_BYTES: Final = 1 << 16
+_LONG_ARRAY: Final = 64
 
 
 class InvalidReply(HashslotError):
@@ -40,7 +42,7 @@ _HEADER_READ: Final = object()
 _INT64_MAX: Final = (1 << 63) - 1
 _is_number: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}").fullmatch
 _match_string_header: Final = re.compile(rb"\$(0|[1-9][0-9]{0,8})\r\n").match
-_match_usual: Final = re.compile(rb"(?:\+OK|:(0|-?[1-9][0-9]{0,17})|\$(0|[1-9][0-9]{0,4}))\r\n").match
+_match_usual: Final = re.compile(rb"(?:\+OK|:(0|-?[1-9][0-9]{0,17})|\$(0|[1-9][0-9]{0,4})|\$(-1))\r\n").match
 _match_integers: Final = re.compile(rb"(?::(?:0|-?[1-9][0-9]{0,17})\r\n){2,1024}").match
 _KINDS: Final = (b"+", b"-", b":", b"$", b"*", b"%", b"")
 """The first bytes of all replies, and the empty string for a reply that has not begun to arrive."""
@@ -113,7 +115,7 @@ class ReplyReader:
                 return value
 
     def gets_usual(self, most: int) -> list[Any]:
-        """Return up to ``most`` next replies, as long as they are complete and OK, an integer or a short string.
+        """Return up to ``most`` next replies, as long as they are complete and OK, nil, an integer or a short string.
 
         This is faster than ``gets`` for the replies to a long pipeline. ``gets`` reads all others.
         """
@@ -124,16 +126,20 @@ class ReplyReader:
         if len(buffer) - position >= 5 * most and buffer.startswith(b"+OK\r\n" * most, position):
             self._position += 5 * most
             return [b"OK"] * most
+        replies += self._read_run_of_strings(most)
+        position = self._position
         if (run := _match_integers(buffer, position)) is not None:
-            lines = run[0].split(b"\r\n", most)
+            lines = run[0].split(b"\r\n", most - len(replies))
             position = run.end() - len(lines.pop())
-            replies = [int(line[1:]) for line in lines]
+            replies += [int(line[1:]) for line in lines]
         while len(replies) < most and (found := _match_usual(buffer, position)) is not None:
             end = found.end()
             if found.lastindex is None:
                 replies.append(b"OK")
             elif found.lastindex == 1:
                 replies.append(int(found[1]))
+            elif found.lastindex == 3:
+                replies.append(None)
             else:
                 start, end = end, end + int(found[2]) + 2
                 if end - position > self._reply_bytes_max or not buffer.startswith(b"\r\n", end - 2):
@@ -142,6 +148,18 @@ class ReplyReader:
             position = end
         self._position = position
         return replies
+
+    def _read_run_of_strings(self, most: int) -> list[bytes]:
+        """Read up to ``most`` short strings with one split. The run ends before a string that contains a line end."""
+        start = self._position
+        if _match_string_header(self._buffer, start) is None:
+            return []
+        lines = bytes(self._buffer[start : start + min(_RUN_BYTES, self._reply_bytes_max)]).split(b"\r\n", 2 * most)
+        texts = lines[1:-1:2]
+        are_whole = [header == b"$%d" % len(text) for header, text in zip(lines[::2], texts, strict=False)]
+        count = are_whole.index(False) if False in are_whole else len(texts)
+        self._position += sum(map(len, lines[: 2 * count])) + 4 * count
+        return texts[:count]
 
     def _read_line(self) -> Any:
         """Read a line: a short value, or the header of a string or an array."""
@@ -184,7 +202,10 @@ class ReplyReader:
         Long arrays of keys are frequent. Anything else is left to the separate steps.
         """
         buffer, elements = self._buffer, array.elements
-        start = position = self._position
+        start = self._position
+        if len(elements) == 1 and array.size >= _LONG_ARRAY:
+            elements += self._read_run_of_strings(array.size - 2)
+        position = self._position
         with memoryview(buffer) as view:
             for _ in range(array.size - 1 - len(elements)):
                 header = _match_string_header(buffer, position)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.admin.loading.equality import Mismatch, value_mismatch
-from cluster.admin.loading.payloads import Entry, entry_of
+from cluster.admin.loading.equality import Mismatch, is_same_payload, value_mismatch
+from cluster.admin.loading.payloads import Entry, entry_of, sealed
 from cluster.base.clock import unix_ms
 from cluster.base.resp.replies import ReplyReader
 
@@ -70,6 +70,28 @@ def test_mismatch_says_how_values_differ(client, first: str, second: str, expect
 
     assert value_mismatch(one, other, unix_ms()) is expected
     assert value_mismatch(other, one, unix_ms(), is_replicated=True) is expected
+    assert not is_same_payload(sealed(one.body), sealed(other.body))
+
+
+LONG = "ab" * 30
+
+
+@pytest.mark.parametrize(
+    ("first", "same", "different"),
+    [
+        (f"SET {{}} {LONG}", f"SET {{}} {LONG}", f"SET {{}} {LONG}c"),
+        (f"RPUSH {{}} {LONG} 2", f"RPUSH {{}} {LONG} 2", f"RPUSH {{}} 2 {LONG}"),
+        ("HSET {} a 1 b 2", "HSET {} b 2 a 1", "HSET {} a 2 b 1"),
+        ("HSET {} a b", "HSET {} a b", "HSET {} b a"),
+        ("SADD {} a b 7", "SADD {} 7 b a", "SADD {} a b 07"),
+    ],
+)
+def test_usual_values_are_compared_without_building_them(client, first: str, same: str, different: str) -> None:
+    one = sealed(value(client, "one", first).body)
+    other = sealed(value(client, "other", f"{LARGE}; {same}").body)
+
+    assert one != other and is_same_payload(one, other) and is_same_payload(other, one)
+    assert not is_same_payload(one, sealed(value(client, "third", different).body))
 
 
 def test_consumer_without_pending_entries_counts_except_on_a_replica(client) -> None:

@@ -1,4 +1,4 @@
-"""Tests of rdb_cutting.c: with it, EntryParser yields the keys that it yields in Python."""
+"""Tests of rdb_cutting.c and of its reference: with either, EntryParser yields the keys that it reads one by one."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from hypothesis import given
 from cluster.admin.loading.payloads import count_keys, single_keys
 from cluster.base.errors import RdbError
 from cluster.base.native.rdb_strings import encode_length, encode_string
+from cluster.base.native.snapshots import cut_entries_in_python
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.store.persistence import rdb_entries, rdb_reader
 from cluster.store.persistence.chunks import CHUNK_BYTES_MAX, SMALL_KEY_BYTES
@@ -38,27 +39,30 @@ RARE = [b"\xfd\1\2\3\4", USUAL[1], EXPIRY + b"\2\5empty\0", USUAL[1], EXPIRY + b
 FILE = rdb(*USUAL, *RARE, *USUAL[:3])[:-8] + bytes(8)  # Without a checksum, which would refuse most damage.
 
 
-def portions(data: bytes, *, in_c: bool, chunk_bytes: int = 1 << 20, **chunking: Any) -> list[list[Entry]] | None:
-    """Return the keys of a file; None if it is refused."""
+def portions(
+    data: bytes, *, in_c: bool | None, chunk_bytes: int = 1 << 20, **chunking: Any
+) -> list[list[Entry]] | None:
+    """Return the keys of a file; None if it is refused. With ``in_c`` None, no key is cut."""
     with pytest.MonkeyPatch.context() as patch, contextlib.suppress(RdbError):
         patch.setattr(rdb_reader, "READ_CHUNK_BYTES", chunk_bytes)
-        if in_c:
-            patch.setattr(rdb_entries, "cut_entries", compiled_kernel().cut_entries)
+        cut = compiled_kernel().cut_entries if in_c else cut_entries_in_python
+        patch.setattr(rdb_entries, "cut_entries", (lambda _data, at, *_: ([], at, 0)) if in_c is None else cut)
         return list(EntryParser(len(data), **chunking).portions(io.BytesIO(data)))
     return None
 
 
 @pytest.mark.parametrize("chunk_bytes", [1, 7, 100, len(FILE)])
-def test_the_keys_are_those_of_python_in_any_chunks(chunk_bytes: int) -> None:
-    expected = portions(FILE, in_c=False)
+@pytest.mark.parametrize("in_c", [False, True])
+def test_the_keys_are_those_of_python_in_any_chunks(chunk_bytes: int, in_c: bool) -> None:
+    expected = portions(FILE, in_c=None)
     assert expected is not None and [{entry.database for entry in portion} for portion in expected] == [{0}, {3}]
-    found = portions(FILE, in_c=True, chunk_bytes=chunk_bytes)
+    found = portions(FILE, in_c=in_c, chunk_bytes=chunk_bytes)
     assert [entry for portion in found or () for entry in portion] == [*expected[0], *expected[1]]
 
 
 @given(mutations(FILE))
 def test_a_damaged_file_has_the_same_outcome(data: bytes) -> None:
-    assert portions(data, in_c=True) == portions(data, in_c=False)
+    assert portions(data, in_c=True) == portions(data, in_c=False) == portions(data, in_c=None)
 
 
 def test_the_kernel_takes_all_usual_keys_and_names_the_missing_bytes() -> None:

@@ -136,3 +136,23 @@ def test_a_run_of_integers_leaves_the_other_replies(most: int) -> None:
     assert len(replies) == min(most, 4)
     reader.feed(b"5\r\n")
     assert [*replies, *iter(reader.gets, INCOMPLETE)] == [1, -2, 0, b"OK", 45]
+
+
+@pytest.mark.parametrize(
+    "odd", [b"", b"\r\n", b"a\r", b"\r\n$1\r\nx", b"$1", bytes(70_000), None, 7], ids=lambda odd: repr(odd)[:20]
+)
+@pytest.mark.parametrize("size", [5, 333, 1 << 20])
+def test_a_run_of_strings_is_not_split_at_line_ends_inside_of_one(odd: bytes | int | None, size: int) -> None:
+    values = [b"key"] * 50 + [odd] + [b"key"] * 50
+    data = b"".join(
+        b"$-1\r\n" if each is None else b":7\r\n" if each == 7 else b"$%d\r\n%b\r\n" % (len(each), each)
+        for each in values
+    )
+    data = b"*101\r\n" + data + data
+    reader, replies = ReplyReader(), []
+    for start in range(0, len(data), size):
+        reader.feed(data[start : start + size])
+        while (reply := reader.gets()) is not INCOMPLETE:
+            replies += [reply, *reader.gets_usual(70)]
+
+    assert replies == [values, *values]
