@@ -31,7 +31,7 @@ def awaits_import(cmd: Command | None, argv: list[bytes]) -> bool:
     return _uses_json(cmd, argv) and LATE_IMPORTS.is_missing(JSON) and LATE_IMPORTS.is_pending(JSON)
 
 
-def import_failure(cmd: Command, argv: list[bytes], *, needs_numpy: bool = True) -> str:
+def import_failure(cmd: Command, argv: list[bytes]) -> str:
     """Import the code that a replicated command needs. If that fails, return the end of a sentence about the node.
 
     A client gets an error in that case, but a write of the master or of the append-only file must not be skipped.
@@ -40,7 +40,7 @@ def import_failure(cmd: Command, argv: list[bytes], *, needs_numpy: bool = True)
     if cmd.flags & Flag.IMPORTS_LATE:
         if cmd.name.startswith(b"ft."):
             reason = LATE_IMPORTS.failure_of(SEARCH)
-            if not reason and needs_numpy and has_vector_field(argv):
+            if not reason and has_vector_field(argv):
                 reason = LATE_IMPORTS.failure_of(NUMPY)
         elif _uses_json(cmd, argv):
             reason = LATE_IMPORTS.failure_of(JSON)

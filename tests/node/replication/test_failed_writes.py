@@ -187,7 +187,7 @@ def test_a_field_named_vector_needs_no_numpy(replica: LaggingReplica, monkeypatc
     assert acknowledged(replica) == len(data)
 
 
-@pytest.mark.parametrize("script", _NEED_CODE.values(), ids=list(_NEED_CODE))
+@pytest.mark.parametrize("script", [*_NEED_CODE.values(), _VECTOR_INDEX], ids=[*_NEED_CODE, "numpy"])
 def test_an_aof_whose_code_is_missing_does_not_load(
     tmp_path: Path, script: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
