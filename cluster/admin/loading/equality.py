@@ -26,6 +26,7 @@ from cluster.store.persistence.rdb_format import RdbType
 
 _SET_TYPES: Final = frozenset({RdbType.SET, RdbType.SET_LISTPACK})
 _HASH_TYPES: Final = frozenset({RdbType.HASH, RdbType.HASH_LISTPACK})
+_SORTED_SET_TYPES: Final = frozenset({RdbType.ZSET_2, RdbType.ZSET_LISTPACK})
 _LIST_TYPE: Final = RdbType.LIST_QUICKLIST_2
 _ONE_STRING_TYPES: Final = frozenset(
     {RdbType.STRING, RdbType.SET_INTSET, RdbType.SET_LISTPACK, RdbType.HASH_LISTPACK, RdbType.ZSET_LISTPACK}
@@ -63,8 +64,10 @@ def is_same_payload(one: bytes, other: bytes) -> bool:
         if code in _HASH_TYPES and other_code in _HASH_TYPES:
             ones, others = _texts(one, 2), _texts(other, 2)
             return ones == others or _pairs(ones) == _pairs(others)
+        if code in _SORTED_SET_TYPES and other_code in _SORTED_SET_TYPES:
+            return _scores(one) == _scores(other)
         return code == other_code == _LIST_TYPE and _nodes(one) == _nodes(other)
-    except (RdbError, ShortRead):
+    except (RdbError, ShortRead, ValueError):
         return False
 
 
@@ -78,6 +81,14 @@ def _texts(payload: bytes, per_element: int) -> list[bytes]:
 
 def _pairs(texts: list[bytes]) -> dict[bytes, bytes]:
     return dict(zip(texts[::2], texts[1::2], strict=False))
+
+
+def _scores(payload: bytes) -> dict[bytes, float]:
+    cursor = Cursor(payload, 1)
+    if payload[0] in _ONE_STRING_TYPES:
+        texts = listpack.decode(cursor.string())
+        return dict(zip(texts[::2], map(float, texts[1::2]), strict=False))
+    return {cursor.string(): cursor.double() for _ in range(cursor.length())}
 
 
 def _nodes(payload: bytes) -> list[tuple[int, bytes]]:

@@ -83,6 +83,7 @@ LONG = "ab" * 30
         (f"RPUSH {{}} {LONG} 2", f"RPUSH {{}} {LONG} 2", f"RPUSH {{}} 2 {LONG}"),
         ("HSET {} a 1 b 2", "HSET {} b 2 a 1", "HSET {} a 2 b 1"),
         ("HSET {} a b", "HSET {} a b", "HSET {} b a"),
+        ("ZADD {} 0.1 a inf b", "ZADD {} inf b 0.1 a", "ZADD {} 0.10000000000000002 a inf b"),
         ("SADD {} a b 7", "SADD {} 7 b a", "SADD {} a b 07"),
     ],
 )
