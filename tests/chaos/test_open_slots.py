@@ -80,10 +80,12 @@ def test_no_write_is_lost_while_a_key_is_under_way(node: OurNode, write: tuple[s
         eventually(lambda: node.info("clients")["blocked_clients"] == "2")
         mover.send("MIGRATE", "127.0.0.1", listener.getsockname()[1], "moving", 0, 600_000)
         target = stack.enter_context(listener.accept()[0])
-        assert target.recv(1)
+        assert b"SELECT" in target.recv(1024)
+        target.sendall(b"+OK\r\n")
+        assert b"RESTORE" in target.recv(1024)
         writer.send(*write)
         eventually(lambda: node.info("clients")["blocked_clients"] == "4")
-        target.sendall(b"+OK\r\n+OK\r\n")
+        target.sendall(b"+OK\r\n")
         eventually(lambda: node.call("LRANGE", "moving", 0, -1) == [b"late"])
 
 

@@ -82,9 +82,11 @@ def test_a_migrate_keeps_its_key_until_the_end_of_the_pause(server: OurNode) -> 
         listener.settimeout(60)
         mover.send("MIGRATE", *listener.getsockname(), "moving", 0, 60_000)
         with listener.accept()[0] as target:
-            target.recv(1)
+            assert b"SELECT" in target.recv(1024)
+            target.sendall(b"+OK\r\n")
+            assert b"RESTORE" in target.recv(1024)
             tool.call(*BEGIN)
-            target.sendall(b"+OK\r\n" * 2)  # For SELECT and RESTORE.
+            target.sendall(b"+OK\r\n")
             eventually(lambda: b"migrate_cached_sockets:0" not in server.call("INFO", "stats"))
 
             assert server.call("GET", "moving") == b"1"
