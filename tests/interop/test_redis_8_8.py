@@ -107,7 +107,7 @@ def test_hand_over_refuses_an_array_and_works_without_it(old: Server) -> None:
         eventually(lambda: old.cluster_info()["cluster_state"] == "ok")
         old.call("ARSET", "rows", 0, "x")
         refusal = hashslot_cli("hand-over", "--yes", old.address, new.address)
-        assert "rows has a type that Hashslot lacks" in refusal.stderr.replace('"', "")
+        assert "rows is an array" in refusal.stderr.replace('"', "")
         assert members([old]) == {old.port}
 
         old.call("DELEX", "rows")
