@@ -161,8 +161,8 @@ def test_the_cli_cleans_up_at_ctrl_c(masters: list[Server], run: Run) -> None:
 
 
 def test_the_cli_says_why_a_node_lacks_the_command(capsys: pytest.CaptureFixture[str]) -> None:
-    with make_server("ours", cluster=True, compatible_with="valkey-9.1") as node:
+    with make_server("ours", cluster=True, strict_compatibility="yes") as node:
         node.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
         assert main(["hotkeys", address(node), "--json"]) == 1
 
-    assert "compatible-with" in json.loads(capsys.readouterr().out)["left_out"][0]["reason"]
+    assert "strict-compatibility" in json.loads(capsys.readouterr().out)["left_out"][0]["reason"]
