@@ -77,13 +77,29 @@ def test_a_copy_gets_no_address_role_or_stream(setup: str, index: int) -> None:
 def test_a_refused_copy_does_not_take_over_when_the_original_crashes() -> None:
     world = given_cluster()
     master, successor = world.nodes[0], replica_of(world, world.nodes[0])
-    copy_of(master).start()
-    world.run(1000)
+    spare = copy_of(master)
+    spare.start()
+    world.run_until(lambda: spare.has_logged("This process is a duplicate"), 5000)
+    world.run(100)
 
     master.kill()
     world.run_until(lambda: successor.serves(0), 5000)
 
     assert all(node.state.nodes[master.node_id].ip == master.ip for node in world.nodes[1:])
+
+
+def test_a_copy_that_still_waits_for_a_refill_keeps_the_last_write_when_the_original_crashes() -> None:
+    world = given_cluster()
+    master, spare = world.nodes[0], copy_of(world.nodes[0])
+    spare.start()
+    world.run(300)
+    master.command("SET", "b", "last")
+    world.run(10)
+
+    master.kill()
+    world.run_until(lambda: spare.has_logged("Cluster state changed: ok"), 5000)
+
+    assert spare.command("GET", "b") == b"last"
 
 
 @pytest.mark.parametrize(("round_trip_ms", "is_measured"), [(2000, True), (600, False)])
