@@ -197,11 +197,11 @@ def test_file_that_reaches_its_size_limit_says_how_many_commands_it_lacks(
 
 @pytest.mark.ci
 @pytest.mark.parametrize("pair", ["ours"], indirect=True)
-def test_lost_writes_file_displaces_no_earlier_one_and_needs_no_safety_snapshot(
+def test_lost_writes_go_to_a_safety_snapshot_instead_of_displacing_an_unreviewed_file(
     pair: tuple[OurNode, Server],
 ) -> None:
     master, replica = pair
-    names = (f"{PREFIX}20240101-0000{number:02}.000-{master.port}.txt" for number in range(20))
+    names = (f"{PREFIX}20240101-0000{number:02}.000-{master.port}.txt" for number in range(lost_writes.FILES_MAX))
     earlier = {master.directory / name for name in names}
     for path in earlier:
         path.touch()
@@ -210,7 +210,15 @@ def test_lost_writes_file_displaces_no_earlier_one_and_needs_no_safety_snapshot(
 
     master.call("REPLICAOF", "127.0.0.1", replica.port)
 
-    name = eventually(lambda: master.info("persistence").get("lost_writes_files"))
-    eventually(lambda: master.info("replication")["master_link_status"] == "up")
-    assert b"only-copy" in (master.directory / name).read_bytes()
-    assert set(master.directory.glob(f"{PREFIX}*")) == {*earlier, master.directory / name}
+    eventually(lambda: "state=missing" in master.info("persistence").get("kept_file0", ""))
+    (snapshot,) = master.directory.glob(f"{PREFIX}*.rdb")
+    assert b"only-copy" in snapshot.read_bytes()
+    assert set(master.directory.glob(f"{PREFIX}*.txt")) == earlier
+    assert "earlier files are waiting to be reviewed" in master.log_text()
+
+
+def test_lost_writes_files_of_another_server_in_the_directory_do_not_count(tmp_path: Path) -> None:
+    names = [f"{PREFIX}20240101-0000{second}.000-{port}.txt" for port in (7000, 7001) for second in range(10, 20)]
+    for name in names:
+        lost_writes._write(str(tmp_path / name), [], iter([]))
+    assert {path.name for path in tmp_path.iterdir()} == set(names)

@@ -105,8 +105,8 @@ class SafetySnapshot:
 
     @property
     def is_lost_writes_file(self) -> bool:
-        """True for a file of commands that is still on the disk."""
-        return self.reason is Reason.LOST_WRITES and self.is_on_disk
+        """True for a file of commands."""
+        return self.reason is Reason.LOST_WRITES
 
     @property
     def verdict(self) -> str:
@@ -147,7 +147,7 @@ def port_of(name: str) -> str | None:
 def from_description(text: str) -> SafetySnapshot | None:
     """Return the file of a line in INFO, or None if the text names no safety snapshot. Unknown fields are ignored."""
     fields = {name: value for name, _, value in (part.partition("=") for part in text.strip().split(","))}
-    if port_of(fields.get("name", "")) is None:
+    if not NAME.fullmatch(fields.get("name", "")):
         return None
     reason = next((each for each in Reason if each.value == fields.get("reason")), Reason.UNKNOWN)
     state = next((each for each in State if each.value == fields.get("state")), State.UNCHECKED)

@@ -1,7 +1,7 @@
 """Naming, metadata and retention of the safety snapshots and lost-writes files in a node's ``dir``.
 
 The node's verdict on a snapshot (``State``) makes it an *alarm* if it has writes that the cluster has lost, a *warning*
-if the node cannot tell, and *quiet* if it is only a precaution. A lost-writes file is always an alarm.
+if the node cannot tell, and *quiet* if it is only a precaution. The node never deletes a lost-writes file.
 
 A snapshot is named ``<name>.part`` until it is complete. Its *note*, the file ``<name>.note``, stores its INFO line, so
 the verdict survives a restart. Without a note, the snapshot counts as unchecked. The note of an alarm stays when the
@@ -55,14 +55,13 @@ def new_name(unix_ms: int, port: int, suffix: str) -> str:
 def in_deletion_order(files: Iterable[SafetySnapshot]) -> list[SafetySnapshot]:
     """Return the files in deletion order: quiet ones by age, then warnings by size, then alarms by size.
 
-    So the small files of a master that restarts empty again and again never displace the first, full one. Lost-writes
-    files come last, because they free the least space for each write that is lost with them.
+    So the small files of a master that restarts empty again and again never displace the first, full one.
     """
 
     def importance(file: SafetySnapshot) -> tuple[int, int, str]:
         if _is_quiet(file):
             return 0, 0, file.name  # Names sort by time.
-        return 1 + file.needs_acknowledgement + file.is_lost_writes_file, file.size_bytes, file.name
+        return 1 + file.needs_acknowledgement, file.size_bytes, file.name
 
     return sorted(files, key=importance)
 

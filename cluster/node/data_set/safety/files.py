@@ -146,9 +146,13 @@ class SafetySnapshots:
             self._remove(watch.path)
 
     def _deletable(self) -> dict[SafetySnapshot, str]:
-        """Return the files on the disk with their paths, except one that an operator has made the ``dbfilename``."""
+        """Return the snapshots on the disk with their paths, except one that an operator has made the ``dbfilename``.
+
+        A lost-writes file stays. It is the only copy of acknowledged writes, and would free little space.
+        """
         in_use = self._server.settings.dbfilename
-        return {each.file: each.path for name, each in self._watches.items() if each.file.is_on_disk and name != in_use}
+        files = (file for file in self.all() if file.is_on_disk and file.name != in_use)
+        return {file: self._watches[file.name].path for file in files}
 
     def delete_one(self) -> bool:
         """Remove the least valuable file, because the disk is full. Return False if there is none."""
@@ -159,8 +163,7 @@ class SafetySnapshots:
 
     def _give_up(self, path: str, file: SafetySnapshot, cause: str) -> None:
         self.discard(path, file)
-        kind = "lost-writes file" if file.is_lost_writes_file else "safety snapshot"
-        text = f"Removed the {kind} {os.path.basename(path)} because {cause}."
+        text = f"Removed the safety snapshot {os.path.basename(path)} because {cause}."
         if file.state is State.QUIET:
             self._server.log.notice(text)
         else:

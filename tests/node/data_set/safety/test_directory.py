@@ -53,14 +53,6 @@ def test_alarm_outlasts_every_limit_until_the_disk_is_full() -> None:
     assert next_to_go(alarms, MARGIN_BYTES - 1) == alarms[0]
 
 
-def test_lost_writes_file_is_the_last_to_give_way_to_a_full_disk() -> None:
-    commands, alarm = of_lost_writes(new_name((NOW_S - YEAR_S) * 1000, 7000, ".txt")), file(0, State.MISSING)
-
-    assert next_to_go([commands], MARGIN_BYTES, next_bytes=PLENTY) is None
-    assert next_to_go([commands, alarm], MARGIN_BYTES - 1) == alarm
-    assert next_to_go([commands], MARGIN_BYTES - 1) == commands
-
-
 def test_lost_writes_files_are_found_with_the_safety_snapshots_of_the_same_port(tmp_path: Path) -> None:
     names = [new_name(1000, 7000, ".txt"), new_name(2000, 7000, ".rdb"), new_name(3000, 7001, ".txt")]
     for name in names:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+
 import pytest
 
 from cluster.node.data_set.safety import directory
@@ -203,7 +205,7 @@ def test_a_safety_snapshot_gives_way_when_the_disk_is_short() -> None:
 
 
 @pytest.mark.ci
-def test_lost_writes_file_that_gives_way_to_a_full_disk_leaves_an_alarm_which_survives_a_restart() -> None:
+def test_lost_writes_file_survives_a_full_disk() -> None:
     scene = Scene.of_replication()
     replica = scene.shard[1]
     name = f"lost-writes-20240101-000000.000-{replica.settings.port}.txt"
@@ -214,13 +216,11 @@ def test_lost_writes_file_that_gives_way_to_a_full_disk_leaves_an_alarm_which_su
     assert f"lost_writes_files:{name}".encode() in replica.command("INFO", "persistence") and not kept_by(replica)
 
     replica.disk.free_bytes = MARGIN_BYTES // 2
-    scene.until(lambda: replica.disk.read(f"{DIR}/{name}") is None)
-    scene.stop(replica)
-    replica.start()
     scene.settle()
 
-    assert [(file.name, file.state, file.is_on_disk) for file in kept_by(replica)] == [(name, State.MISSING, False)]
-    assert b"lost_writes_files" not in replica.command("INFO", "persistence")
+    assert not replica.inside(lambda: replica.server.data.erase_guard.make_room(errno.ENOSPC))
+    assert replica.disk.read(f"{DIR}/{name}") == b'"SET" "k" "v"\n'
+    assert f"lost_writes_files:{name}".encode() in replica.command("INFO", "persistence")
 
 
 @pytest.mark.ci
