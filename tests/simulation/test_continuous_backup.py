@@ -28,8 +28,9 @@ def test_continuous_backup_restores_its_points(script: str) -> None:
 
 
 def test_follower_that_does_not_rewind_after_a_failover_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    def at_the_end_of_the_parent(catalog, nodes):
-        return [one._replace(offset=catalog.end_of(one.parent)) for one in new_branches(catalog, nodes)]
+    def at_the_end_of_the_parent(catalog, nodes, has_point):
+        found = new_branches(catalog, nodes, has_point=has_point)
+        return [one._replace(offset=catalog.end_of(one.parent)) for one in found]
 
     monkeypatch.setattr(follower, "new_branches", at_the_end_of_the_parent)
 

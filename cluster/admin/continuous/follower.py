@@ -234,7 +234,7 @@ class Follower:
     def _steer(self, observation: Observation) -> bool:
         """Start and stop recorders. Return False if the next look at the nodes should come soon."""
         try:
-            for branch in new_branches(self._catalog, observation.nodes):
+            for branch in new_branches(self._catalog, observation.nodes, has_point=observation.point is not None):
                 self._archive.write_branch(branch)
                 self._catalog.add(branch)
             free_bytes = MACHINE.files.free_bytes(self._archive.path)

@@ -9,8 +9,9 @@ Times are monotonic milliseconds, unless their name says Unix.
 from __future__ import annotations
 
 import enum
+import sys
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 import attrs
@@ -41,6 +42,7 @@ class Node(NamedTuple):
 
     address: Address
     info: Mapping[str, str]
+    owns_slots: bool | None = None  # None outside a cluster.
 
     @property
     def is_master(self) -> bool:
@@ -119,14 +121,30 @@ class Situation(NamedTuple):
     """True: a node has not yet had the chance to answer."""
 
 
-def new_branches(catalog: Catalog, nodes: Iterable[Node]) -> list[Branch]:
+def new_branches(catalog: Catalog, nodes: Sequence[Node], *, has_point: bool) -> list[Branch]:
     """Return the branches by which new ids continue the archive. A master knows best where its id has begun."""
     found: dict[str, Branch] = {}
     for node in sorted(nodes, key=lambda node: not node.is_master):
         parent, first = node.info.get("master_replid2", ""), node.number("second_repl_offset")
-        if first and catalog.knows(parent) and is_replid(node.replid) and not catalog.knows(node.replid):
+        is_new = first and catalog.knows(parent) and is_replid(node.replid) and not catalog.knows(node.replid)
+        if is_new and (node.owns_slots is None or (has_point and _is_only_successor(catalog, node, nodes))):
             found.setdefault(node.replid, Branch(node.replid, first - 1, parent))
     return list(found.values())
+
+
+def _is_only_successor(catalog: Catalog, node: Node, nodes: Sequence[Node]) -> bool:
+    """Return whether a node is the one owner of slots that continues the stream of its former id.
+
+    CLUSTER RESET, which del-node sends, empties a replica B of A, and no stream shows that. B then reports the same ids
+    as after a failover. If it joins again as a new shard, a replay through its branch would give it A's old keys.
+    """
+
+    def ids_of(owner: Node) -> list[str]:
+        if catalog.knows(owner.replid):
+            return catalog.lineage(owner.replid)
+        return [owner.replid, *catalog.lineage(owner.info.get("master_replid2", ""))]
+
+    return [one for one in nodes if one.owns_slots and node.info["master_replid2"] in ids_of(one)] == [node]
 
 
 class Steering:
@@ -247,7 +265,8 @@ class Steering:
     def _renew_base(self, one: Recording, situation: Situation, orders: Orders) -> None:
         """Order a new base if a replay has become long. The nodes may share a machine, so only one forks at a time."""
         kinds = [start.kind for start in (*orders.starts, *(other.start for other in situation.recordings))]
-        if Kind.BASE in kinds or (base := self._base_of(one.position)) is None:
+        # A recorder that lags has not reached the newest base yet, which must count all the same.
+        if Kind.BASE in kinds or (base := self._base_of(one.position._replace(offset=sys.maxsize))) is None:
             return
         source = next(node for node in situation.nodes if node.address == one.start.source.address)
         stream_bytes = one.position.offset - base.offset

@@ -121,7 +121,8 @@ class ClusterSurvey(Survey):
         later = self._states((state.address for state in first if state.myself.node_id in targets), changing)
         ended_ms = unix_ms() + 1
         replicas = self._infos(address for address in addresses if address in self._replicas)
-        nodes = [Node(state.address, state.info) for state in first] + [Node(*pair) for pair in replicas.items()]
+        nodes = [Node(state.address, state.info, owns_slots=bool(state.myself.slot_ranges)) for state in first]
+        nodes += [Node(address, info, owns_slots=False) for address, info in replicas.items()]
         masters = [state for state in first if state.info.get("role") == "master"]
         try:
             if changing:

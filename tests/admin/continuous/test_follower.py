@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.admin.continuous.archive import Archive
 from tests.support.certificates import shared_certificates, tls_server
 from tests.support.clusters import ClusterFixture
 from tests.support.followers import Follower, now_ms
@@ -81,6 +82,27 @@ def test_time_in_a_gap_and_a_damaged_segment_are_refused_and_change_nothing(stor
     assert target.call("DBSIZE") == 0
     assert [one["name"] for one in listed["left_out"]] == [str(segment)]
     assert first_ms <= listed["periods"][0]["last_unix_ms"] < last_ms
+
+
+def test_damaged_base_is_replaced_by_an_earlier_one_and_the_stream_between(store: Path, target: Server) -> None:
+    with OurNode(**AT_ONCE) as master, Follower(master.address, store, "--keep-days", str(5 / 86_400)) as follower:
+        follower.await_point()
+        with Archive(str(store)).kept_from_retention():
+            eventually(lambda: master.call("INCR", "n") and len(list(store.glob("streams/*.rdb"))) > 1, timeout=90)
+            count = master.call("INCR", "n")
+            at_ms = follower.await_point()
+            follower.kill9()
+    first, *later = sorted(store.glob("streams/*.rdb"), key=lambda path: int(path.name.split("-")[1]))
+    for base in later:
+        base.write_bytes(bytes(base.stat().st_size))
+
+    restored = follower.restore(target.address, at_ms)
+    first.write_bytes(b"")
+    refused = follower.restore(target.address, at_ms, "--replace")
+
+    assert restored["ok"]
+    assert f"{first} is damaged" in refused["error"]
+    assert target.call("GET", "n") == b"%d" % count
 
 
 def test_doctor_reports_a_follower_that_has_died_until_it_is_switched_off(store: Path) -> None:

@@ -139,6 +139,11 @@ ROWS = {
         "",
     ),
     "a base after 1 GB": (HAVE, situation([M, R], reading(R, f"A@{GB + 1}")), "BASE r"),
+    "no further one until the recorder reaches it": (
+        f"{HAVE} A@{2 * GB}",
+        situation([M, R], reading(R, f"A@{GB + 1}")),
+        "",
+    ),
 }
 
 
@@ -187,6 +192,29 @@ def test_failing_full_syncs_back_off(files: str) -> None:
 def test_branch_is_recorded_once_for_a_known_parent_and_as_the_master_tells_it() -> None:
     nodes = [node(name, "B@50", second_repl_offset=at, **AFTER_FAILOVER) for name, at in (("r", 21), ("m", 31))]
 
-    assert list(map(written, new_branches(catalog(HAVE), nodes))) == ["B<A@30"]
-    assert new_branches(catalog(f"{HAVE} B<A@20"), nodes) == []
-    assert new_branches(catalog("C@0"), nodes) == []
+    assert list(map(written, new_branches(catalog(HAVE), nodes, has_point=False))) == ["B<A@30"]
+    assert new_branches(catalog(f"{HAVE} B<A@20"), nodes, has_point=False) == []
+    assert new_branches(catalog("C@0"), nodes, has_point=False) == []
+
+
+def promoted(name: str, at: str, *, owns_slots: bool = True) -> Node:
+    return node(name, at, second_repl_offset=31, **AFTER_FAILOVER)._replace(owns_slots=owns_slots)
+
+
+B, C = promoted("mb", "B@50"), promoted("mc", "C@50")
+SUCCESSORS = {
+    "after a failover": (HAVE, [B, node("md", "D@9")._replace(owns_slots=True)], True, ["B<A@30"]),
+    "not before all owners have answered": (HAVE, [B], False, []),
+    "a reset replica has no slots": (HAVE, [promoted("mb", "B@50", owns_slots=False)], True, []),
+    "or has got some, beside its former master": (HAVE, [B, M._replace(owns_slots=True)], True, []),
+    "or beside that master's successor": (f"{HAVE} C<A@40", [B, C], True, []),
+    "either of two could be the reset one": (HAVE, [B, C], True, []),
+    "a reset replica with its own base is no rival": (f"{HAVE} B@40", [B, C], True, ["C<A@30"]),
+}
+
+
+@pytest.mark.parametrize(("files", "nodes", "has_point", "branches"), SUCCESSORS.values(), ids=SUCCESSORS)
+def test_replica_emptied_by_cluster_reset_gets_no_branch(
+    files: str, nodes: list[Node], has_point: bool, branches: list[str]
+) -> None:
+    assert list(map(written, new_branches(catalog(files), nodes, has_point=has_point))) == branches
