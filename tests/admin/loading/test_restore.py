@@ -379,8 +379,8 @@ def test_import_copies_to_a_cluster_and_from_it(servers: Servers, file: Path) ->
 @pytest.mark.slow
 def test_import_warns_once_of_a_newer_version(servers: Servers, file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     source, target, _ = servers
-    monkeypatch.setattr("cluster.admin.loading.payloads.version_of", lambda _payload: 81)
-    assert tool("import", target.address, "--from", source.address, "--copy").count("RDB version 81 of Valkey") == 1
+    monkeypatch.setattr("cluster.admin.loading.payloads.version_of", lambda _payload: 82)
+    assert tool("import", target.address, "--from", source.address, "--copy").count("RDB version 82 of Valkey") == 1
     assert target.call("DEBUG", "DIGEST") == source.call("DEBUG", "DIGEST")
 
 
