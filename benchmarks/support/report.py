@@ -186,7 +186,8 @@ where Valkey has a table for each slot, and an expiry time adds 16.
 
 In `outage`, `full-load` and `many-nodes`, Hashslot runs with `failover-behavior hashslot`. By default it waits for
 `cluster-node-timeout`, which is 15 s, as its peers do. After SIGSTOP the master's kernel still responds, so every
-server has to wait for that timeout.
+server has to wait for that timeout. So does Hashslot after a crash that leaves the replica without
+[proof that it has every write](../docs/reference/node.md#crash-detection), which can happen at full load.
 
 *Played nodes* are one script that speaks for all other members of a cluster. These figures show what one real node
 costs at that size, and not that 1,000 real nodes converge. Half of the nodes are masters, and the node timeout
