@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+import trio
 
+from cluster.node.data_set.refill.starting_master import Refill
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.script import perform
@@ -228,6 +230,51 @@ def test_reset_of_a_question_does_not_make_a_master_with_an_aof_skip_its_replica
     shard.start()
 
     assert shard.master.has_logged(REFILLED) and numbers_on(shard.master, SLOT) == [0, 1]
+
+
+def test_replica_that_restarts_with_older_data_after_it_was_chosen_replaces_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    shard = Shard("plain")
+    shard.replica.command("SAVE")
+    shard.write_around_a_save()
+    shard.master.kill()
+    is_chosen, is_restarted, open_link = [], [], Refill._open
+
+    async def open_after_the_restart(refill: Refill, address: Any) -> PeerConnection:
+        while refill.replicas.unfinished and not is_restarted:
+            is_chosen.append(True)
+            await trio.sleep(0.01)
+        return await open_link(refill, address)
+
+    monkeypatch.setattr(Refill, "_open", open_after_the_restart)
+    shard.master.start()
+    shard.world.run_until(lambda: bool(is_chosen), LIMIT_MS)
+    shard.replica.kill()
+    shard.replica.start()
+    shard.world.run_until(lambda: shard.replica.is_ready, LIMIT_MS)
+    is_restarted.append(True)
+    shard.world.run_until(lambda: shard.master.is_ready, LIMIT_MS)
+
+    assert not shard.master.has_logged(REFILLED) and numbers_on(shard.master, SLOT) == [0]
+
+
+def test_master_refills_after_a_crash_right_after_its_aof_was_turned_on() -> None:
+    shard = Shard("plain", "cache")
+    master = shard.master
+    shard.write()
+    master.server.data.own_files.tick = lambda: None  # The crash precedes the next tick.
+    master.command("CONFIG", "SET", "appendonly", "yes")
+    master.directives["appendonly"] = "yes"
+    shard.world.run(300)
+    synced = master.disk.files(DIR)
+    shard.write()
+    master.kill()
+    for path, content in synced.items():
+        master.disk.write(path, content)
+    shard.start()
+
+    assert numbers_on(master, SLOT) == [0, 1]
 
 
 def start_slow_download(shard: Shard, source: Node) -> None:

@@ -160,6 +160,11 @@ class OwnFiles:
             self._has_begun_save = True
             self._create(self._record)
 
+    def before_aof(self) -> None:
+        """Write the record before an AOF that CONFIG SET has turned on. Without one, a start would not refill."""
+        if not self._is_on_disk:
+            self._create(self._record)
+
     def note_save(self, is_saved: bool) -> None:
         """Note that a save has ended. One that has failed can still have renamed its file, without an fsync.
 

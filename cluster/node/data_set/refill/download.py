@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
 
 import trio
@@ -26,6 +26,8 @@ from cluster.store.replication.refill import ABSENT_MS
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
+STATUS: Final = (b"REPLCONF", b"REFILL", b"STATUS")
+_BEGIN: Final = (b"REPLCONF", b"REFILL", b"BEGIN")
 _READ: Final = (b"REPLCONF", b"BACKUP", b"READ")
 READS_AHEAD: Final = 32
 """These are always under way, so that the replica saves while this node loads."""
@@ -35,15 +37,23 @@ class SilentSourceError(TimeoutError):
     """The replica has sent nothing for as long as a master waits."""
 
 
-async def download(server: Server, link: PeerConnection, files: DataFiles, source: str) -> str:
-    """Return the path under which the old files are kept, if any. After OSError or RdbError, nothing has changed."""
+async def download(
+    server: Server, link: PeerConnection, files: DataFiles, source: str, is_source: Callable[[bytes], bool]
+) -> str:
+    """Return the path under which the old files are kept, if any. After OSError or RdbError, nothing has changed.
+
+    ``is_source`` judges the replica's status once more, on the connection that brings the data. The replica may have
+    restarted from an old snapshot since it was chosen, which would replace newer data of this master.
+    """
     loader = server.loader
     loader.begin_loading(0)
     load = Load(server, loader.sink(server.keyspace), loader.policy())
     parser = load.parser
     copy = _Copy(server)
     try:
-        await _next_reply(server, link, (b"REPLCONF", b"REFILL", b"BEGIN"), *[_READ] * READS_AHEAD)
+        if not is_source(await _next_reply(server, link, STATUS, _BEGIN, *[_READ] * (READS_AHEAD - 1))):
+            raise ConnectionAbortedError("it no longer offers newer data")
+        await _next_reply(server, link, _READ)  # This reply is that of BEGIN.
         while not parser.done:
             if data := await _next_reply(server, link, _READ):
                 copy.write(data)

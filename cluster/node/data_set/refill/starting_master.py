@@ -22,7 +22,7 @@ from cluster.base.errors import RdbError, reason_of
 from cluster.base.net.hosts import parse_member
 from cluster.base.resp.info_text import parse_info, safe_item
 from cluster.node.data_set.records.known_replicas import KnownReplicas
-from cluster.node.data_set.refill.download import SilentSourceError, download
+from cluster.node.data_set.refill.download import STATUS, SilentSourceError, download
 from cluster.node.logins import Peer, Purpose, auth_commands
 from cluster.node.replication.peer_commands import PeerConnection
 from cluster.store.recovery.start_plan import UNFINISHED_MAX, Plan
@@ -35,6 +35,7 @@ from cluster.store.replication.refill import (
     Report,
     Search,
     Verdict,
+    is_source,
     parse_report,
     patience_ms,
 )
@@ -176,7 +177,8 @@ class Refill:
             self.replicas.note_refill(is_finished=False)
             try:
                 with await self._open(decision) as link:
-                    self.kept_path = await download(server, link, files, _name(decision))
+                    is_still_source = functools.partial(self._is_source, search.master, decision)
+                    self.kept_path = await download(server, link, files, _name(decision), is_still_source)
                 self.source, self.source_id = decision, reports[decision].node_id
                 return
             except (OSError, RdbError) as failure:
@@ -184,6 +186,13 @@ class Refill:
                 log(f"The refill from replica {_name(decision)} has failed: {reason[:200]!a}")
                 search.note_failure(decision, clock.monotonic_ms(), is_silent=isinstance(failure, SilentSourceError))
                 await trio.sleep(0 if decision in search.silent else RETRY_S)
+
+    def _is_source(self, master: Master, address: Address, status: bytes) -> bool:
+        try:
+            report = parse_report(parse_info(status.decode("latin-1")), self._server.settings.maxmemory)
+        except ValueError:
+            return False
+        return is_source(master, report._replace(has_called=address in self._callers))
 
     async def _survey(self, search: Search) -> tuple[dict[Address, Report], list[str]]:
         """Return the answers, and the names of the replicas without one."""
@@ -243,7 +252,7 @@ class Refill:
         return report._replace(has_called=address in self._callers, awaits_call=report.is_refused and not has_login)
 
     async def _report_of(self, link: PeerConnection) -> Report:
-        (reply,) = await link.ask((b"REPLCONF", b"REFILL", b"STATUS"))
+        (reply,) = await link.ask(STATUS)
         if isinstance(reply, bytes):
             fields = parse_info(reply.decode("latin-1"))
         elif not (fields := await link.fields_of(b"INFO")):
