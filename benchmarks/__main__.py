@@ -3,9 +3,9 @@
 Without a name, this runs the parts whose figures are published. The name `readme` stands for those that README.md
 shows. The other parts only print their figures, as all do with --quick, which makes a tenth of the requests.
 HASHSLOT_PACKAGE names the directory of the build to measure, and `production` adds those in HASHSLOT_PIP_PACKAGE and
-HASHSLOT_MIXED_PACKAGE; `make bench` sets all three. `changing-cluster`, `sparse-load` and `value-sizes` measure only
-that of HASHSLOT_PIP_PACKAGE, if it is set. `durable` needs `etcd` on PATH, and `lost-machine` also root and `ip`.
-`other-tools` and BullMQ in `deployment` need a package index.
+HASHSLOT_MIXED_PACKAGE; `make bench` sets all three. `changing-cluster`, `durable`, `latency`, `sparse-load` and
+`value-sizes` measure only that of HASHSLOT_PIP_PACKAGE, if it is set. `durable` needs `etcd` on PATH, and
+`lost-machine` also root and `ip`. `other-tools` and BullMQ in `deployment` need a package index.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import Final
 
-from benchmarks.production import PEER
+from benchmarks.production import PEER, pips_build
 from benchmarks.support.etcd_cluster import PutClient, etcd_leader
 from benchmarks.support.figures import Progress, Row, Section
 from benchmarks.support.unplugged_servers import etcd_version
@@ -69,6 +69,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
     """Run each load `repetitions` times on the servers in turn. etcd gets only the writes."""
     rates: dict[tuple[str, str], list[float]] = defaultdict(list)
     with (
+        pips_build(),
         DurableCluster() as durable,
         ClusterFixture(1, 2) as ordinary,
         ClusterFixture(1, 2, PEER, appendonly="yes", appendfsync="always") as valkey,
@@ -87,7 +88,7 @@ def measure(repetitions: int, scale: float, progress: Progress) -> Section:
                 rates[name, kind].append(_rate(connect, clients, SECONDS * scale))
             progress(f"{name}: " + " / ".join(f"{rates[name, kind][-1]:,.0f}" for kind in servers))
     return Section(
-        command=f"three members that share one disk, `durable-writes yes`, {CLIENTS} clients or one",
+        command=f"three members that share one disk, `durable-writes yes`, {CLIENTS} clients or one; pip's build",
         unit="/s",
         rows=[
             Row(f"{name}, beside {peer}", rates[name, "durable"], found, {"etcd": etcd_version()})

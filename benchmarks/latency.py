@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, ExitStack
 from functools import partial
 from typing import Any, Final
 
-from benchmarks.production import PEER
+from benchmarks.production import PEER, pips_build
 from benchmarks.support.figures import Progress, Row, Section
 from benchmarks.support.fixed_rate import POOL_SIZE, RATE, Lane, for_seconds, latencies, percentile
 from benchmarks.support.turns import alternate, is_idle
@@ -24,7 +24,7 @@ from tests.support.waiting import eventually
 from tests.support.wire import encode
 
 TURN_SECONDS: Final = 1.0
-TURNS: Final = 10
+TURNS: Final = 6
 KEYS: Final = 500_000
 BATCH_CLIENTS: Final = 20
 BATCH_PIPELINE: Final = 500
@@ -46,7 +46,7 @@ def measure(scale: float, progress: Progress) -> Section:
     rows, turns = [], max(int(TURNS * scale), 1)
     kinds: tuple[Kind, Kind] = ("ours", PEER)
     for name, case in CASES.items():
-        with ExitStack() as stack:
+        with pips_build(), ExitStack() as stack:
             set_up = {kind: case(stack, kind, int(KEYS * scale)) for kind in kinds}
             found = alternate({kind: partial(_call, turn) for kind, turn in set_up.items()}, turns)
         ours, peers = ([*itertools.chain(*found[kind])] for kind in kinds)
@@ -59,7 +59,7 @@ def measure(scale: float, progress: Progress) -> Section:
             f"alternating turns of a second or one event; a pool of {POOL_SIZE} connections starts {RATE} requests a "
             f"second; {BATCH_CLIENTS} batch clients send pipelines of {BATCH_PIPELINE} `ZRANGE`s; a save, a full sync "
             f"and a migration work on {KEYS:,} keys; for a durable write, Valkey has `appendfsync always` and gets "
-            "`WAIT 1`"
+            "`WAIT 1`; the build that pip compiles"
         ),
         unit="ms",
         rows=rows,
