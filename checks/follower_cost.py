@@ -3,9 +3,10 @@
     python -m checks.follower_cost                           Redis as master and replica
     python -m checks.follower_cost --kind ours --writes 10000000
 
-A master with a replica gets the same writes twice, without and with a follower. Each is a SET of one of 100,000 keys to
-64 random hexadecimal digits, in pipelines of 1,000. Times are CPU seconds, user and system. The limit of the replay is
-for the compiled build, which HASHSLOT_PACKAGE selects.
+A master has two replicas, of which the follower reads one. Both apply the same writes at the same time, so a change in
+the machine's speed affects them alike. Each write is a SET of one of 100,000 keys to 64 random hexadecimal digits, in
+pipelines of 1,000. Times are CPU seconds, user and system. The limit of the replay is for the compiled build, which
+HASHSLOT_PACKAGE selects.
 """
 
 from __future__ import annotations
@@ -48,14 +49,16 @@ def _peak_mb(pid: int) -> float:
     return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
 
 
-def _replica_s_for_writes(master: Server, replica: Server, pipelines: Sequence[bytes], count: int) -> float:
-    before_s = _cpu_s(replica.pid)
+def _replicas_s(master: Server, replicas: Sequence[Server], pipelines: Sequence[bytes], count: int) -> list[float]:
+    """Send the writes, and return the time that each replica has needed for them."""
+    before_s = [_cpu_s(replica.pid) for replica in replicas]
     with socket.create_connection(("127.0.0.1", master.port)) as sock, sock.makefile("rb") as replies:
         for number in range(count // _PIPELINE):
             sock.sendall(pipelines[number % len(pipelines)])
             assert replies.read(5 * _PIPELINE) == b"+OK\r\n" * _PIPELINE
-    in_sync(master, replica)
-    return _cpu_s(replica.pid) - before_s
+    for replica in replicas:
+        in_sync(master, replica)
+    return [_cpu_s(replica.pid) - before for replica, before in zip(replicas, before_s, strict=True)]
 
 
 def _replay_s(directory: Path) -> float:
@@ -86,17 +89,16 @@ def main(argv: Sequence[str] | None = None) -> int:
     directives: dict[str, Any] = {"repl_diskless_sync_delay": 0, "client_output_buffer_limit": "replica 0 0 0"}
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "continuous"
-        master, replica = (stack.enter_context(make_server(options.kind, **directives)) for _ in range(2))
-        follow(replica, master)
-        in_sync(master, replica)
-        alone_s = _replica_s_for_writes(master, replica, pipelines, min(options.writes, 1_000_000))
-        alone_s *= max(options.writes / 1_000_000, 1)
-        master.call("FLUSHALL")
-        in_sync(master, replica)
+        master, *replicas = (stack.enter_context(make_server(options.kind, **directives)) for _ in range(3))
+        for replica in replicas:
+            follow(replica, master)
+            in_sync(master, replica)
         with Follower(master.address, directory) as follower:
             follower.await_point()
+            (followed,) = [replica for replica in replicas if "slave0" in replica.info("replication")]
+            replicas.sort(key=lambda replica: replica is followed)
             start_s, began = _cpu_s(follower.process.pid), time.monotonic()
-            followed_s = _replica_s_for_writes(master, replica, pipelines, options.writes)
+            alone_s, followed_s = _replicas_s(master, replicas, pipelines, options.writes)
             follower.await_point()
             follower_s, follower_mb = _cpu_s(follower.process.pid) - start_s, _peak_mb(follower.process.pid)
             elapsed_s = time.monotonic() - began
