@@ -83,7 +83,7 @@ def _answer(request: dict[str, Any]) -> dict[str, Any]:
 @functools.cache
 def _import_server() -> Callable[[list[str]], int]:
     """Import all that a node of Hashslot needs. Return the function that runs a node."""
-    from cluster.node.process.launch import import_everything, run_process
+    from cluster.node.startup.launch import import_everything, run_process
 
     import_everything()
     gc.freeze()  # As Python's documentation advises before a fork: collections in the nodes then copy fewer pages.

@@ -3,7 +3,8 @@
 Start at server.py. ``Server`` holds all components of a node. Components and handlers import it only under
 ``TYPE_CHECKING``, so there is no import cycle at run time.
 
-* Main loop: event_loop.py (Redis's beforeSleep), cron.py (serverCron), conditions.py, time_share.py.
+* Main loop: event_loop.py (Redis's beforeSleep), cron.py (serverCron), conditions.py, time_slices.py,
+  time_share.py.
 * Timers, and threads for blocking I/O: timers.py, threads.py.
 * Requests: clients/ (sockets), execution/ (checks and dispatch), tls/, plain/ (the port for standalone clients).
 * Engine adapters: cluster_mode.py, bootstrap.py, replication/, migration/, durable/, sharing/, sentinel/.

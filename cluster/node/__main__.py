@@ -32,7 +32,7 @@ def main() -> None:
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda number, _frame: os._exit(128 + number))
     gc.disable()  # Imports make little garbage.
-    from cluster.node.process.launch import run_process  # noqa: PLC0415 - From here on, Ctrl-C is quiet.
+    from cluster.node.startup.launch import run_process  # noqa: PLC0415 - From here on, Ctrl-C is quiet.
 
     sys.exit(run_process(sys.argv))
 

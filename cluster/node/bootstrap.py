@@ -22,7 +22,7 @@ from cluster.gossip.effects import LogLevel
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.transport.sockets import host_bytes
 from cluster.gossip.wire.messages import Message, MessageType, Module
-from cluster.node.metrics.readiness import unmet_condition
+from cluster.node.monitoring.readiness import unmet_condition
 from cluster.node.threads import only_in_thread
 
 if TYPE_CHECKING:

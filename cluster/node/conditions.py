@@ -10,7 +10,7 @@ import sys
 from typing import TYPE_CHECKING, Final
 
 from cluster.node.execution.checks import disk_error
-from cluster.node.metrics.readiness import unmet_condition
+from cluster.node.monitoring.readiness import unmet_condition
 from cluster.store.keyspace.expiry_policy import ExpiryPolicy
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ import trio
 from cluster.base import clock
 from cluster.base.errors import reason_of
 from cluster.node.logins import Peer, Purpose, auth_commands
-from cluster.node.replication.peer_commands import PeerConnection, Reply
+from cluster.node.peer_commands import PeerConnection, Reply
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node

@@ -15,7 +15,7 @@ import attrs
 import trio
 
 from cluster.base import clock
-from cluster.node.clients.time_slices import TimeSlices
+from cluster.node.time_slices import TimeSlices
 
 _CANCELLED_MAX = 64
 """The number of cancelled timers that may always stay in the heap. More may stay while they are at most half of it."""

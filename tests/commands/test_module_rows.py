@@ -109,7 +109,7 @@ def test_under_the_default_only_those_who_name_them_see_them(client: HarnessClie
 def test_a_node_that_uses_neither_imports_neither() -> None:
     program = """if True:
         import sys
-        import cluster.node.process.start
+        import cluster.node.startup.start
         from tests.support.sessions import ServerHarness
         client = ServerHarness().connect()
         client.pipeline(("HSET", "h", "a", 1), ("DUMP", "h"), ("INFO", "modules"), ("COMMAND", "DOCS"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.node.metrics.readiness import reason_to_wait
+from cluster.node.monitoring.readiness import reason_to_wait
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.operator import updates
 from cluster.simulation.script import perform

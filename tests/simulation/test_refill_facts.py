@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from cluster.node.data_set.refill.starting_master import Refill
-from cluster.node.replication.peer_commands import PeerConnection
+from cluster.node.peer_commands import PeerConnection
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.script import perform
 from cluster.store.recovery import sidecars

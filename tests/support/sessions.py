@@ -21,8 +21,8 @@ from typing import Any, ClassVar, Final, NoReturn, Self
 
 from cluster.base.settings import Settings
 from cluster.node.clients.connection import Client
-from cluster.node.config.apply_changes import SettingsListeners
 from cluster.node.config.live import Config
+from cluster.node.config_changes import SettingsListeners
 from cluster.node.monitoring.log import Log
 from cluster.node.server import Server
 from tests.support import fake_clock

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.base.net.hosts import without_colons
-from cluster.node.metrics.readiness import reason_to_wait
+from cluster.node.monitoring.readiness import reason_to_wait
 from cluster.simulation.machines.node import Node
 from cluster.simulation.script import perform
 from cluster.simulation.world import World

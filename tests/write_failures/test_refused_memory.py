@@ -76,7 +76,7 @@ def test_a_node_with_room_for_only_the_stack_of_a_thread_does_not_hang() -> None
 _CRASH_WITH_STUCK_THREAD = """
 import sys, threading
 from cluster.node import cron
-from cluster.node.process import launch, start
+from cluster.node.startup import launch, start
 
 async def crash(self):
     self._server.aof_adapter.in_background(threading.Event().wait)

@@ -2,7 +2,7 @@
 
 * Socket I/O: reactor.py (start here), input.py, output.py, bus_input.py.
 * Connection life cycle: listening.py, accepting.py, connection.py, sessions.py, disconnects.py, acl_adapter.py.
-* Scheduling: time_slices.py, run_queue.py, pauses.py.
+* Scheduling: run_queue.py, short_requests.py, pauses.py; the time slices themselves are in node/time_slices.py.
 * Support for commands: client_list.py, totals.py, monitor.py, migrate_connections.py.
 
 Requests run in time slices of 50 ms, so that a busy node still answers on the cluster bus. When a slice expires,

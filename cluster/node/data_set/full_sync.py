@@ -16,7 +16,7 @@ import trio
 from cluster.node.data_set.evidence import Evidence
 from cluster.node.data_set.records.history_tracker import history_of_snapshot
 from cluster.node.data_set.refill.source import offers_data
-from cluster.node.replication.peer_commands import PeerConnection
+from cluster.node.peer_commands import PeerConnection
 from cluster.store.persistence.snapshot import HISTORY_FIELD, MISSED_DATA_FIELD, SAVED_POSITION_FIELD
 from cluster.store.persistence.snapshot_head import SnapshotHead, parse_head
 from cluster.store.recovery.safety_snapshots import Reason

@@ -6,7 +6,7 @@ Reading the clock takes a tenth of a quick command's time. Therefore consecutive
 series, which is timed as a whole. Each call counts with the average. In a pipeline of other short requests, the end of
 one call is also the beginning of the next.
 
-Each reading of the clock also shows whether the time slice is over (clients/time_slices.py). A quick command can be
+Each reading of the clock also shows whether the time slice is over (time_slices.py). A quick command can be
 slow, such as LPOP with a large count. So a series reads the clock after its second call, and then after every 32.
 
 After an exception other than CommandError the caller gets INTERNAL_ERROR, unless the command had begun to write. In

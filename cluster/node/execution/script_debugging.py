@@ -153,7 +153,7 @@ class ScriptDebugging:
         engine = self._scripting.engine
         timeout_ms = self._server.settings.busy_reply_threshold or _DEFAULT_TIMEOUT_MS
         console = _Console(self._server, client)
-        from cluster.store.scripting.debugger import DebugSession  # noqa: PLC0415 - See process/launch.py.
+        from cluster.store.scripting.debugger import DebugSession  # noqa: PLC0415 - See startup/launch.py.
 
         engine.debugger = DebugSession(
             source, console, engine.call_for_debugger, timeout_ms=timeout_ms, settings=self._server.settings

@@ -10,7 +10,7 @@ from cluster.node.clients.accepting import refusal_for_remote
 from cluster.node.metrics.exporter import add_exporter_metrics
 from cluster.node.metrics.own import add_own_metrics
 from cluster.node.metrics.page import Page
-from cluster.node.metrics.readiness import reason_to_wait
+from cluster.node.monitoring.readiness import reason_to_wait
 
 if TYPE_CHECKING:
     from cluster.node.server import Server

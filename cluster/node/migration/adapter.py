@@ -140,13 +140,13 @@ class MigrationAdapter:
 
     @cached_property
     def exports(self) -> ExportLinks:
-        from cluster.node.migration.export_link import ExportLinks  # noqa: PLC0415 - See process/launch.py.
+        from cluster.node.migration.export_link import ExportLinks  # noqa: PLC0415 - See startup/launch.py.
 
         return ExportLinks(self._server)
 
     @cached_property
     def imports(self) -> ImportLinks:
-        from cluster.node.migration.import_link import ImportLinks  # noqa: PLC0415 - See process/launch.py.
+        from cluster.node.migration.import_link import ImportLinks  # noqa: PLC0415 - See startup/launch.py.
 
         return ImportLinks(self._server)
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from cluster.node.replication.peer_commands import PeerConnection
+from cluster.node.peer_commands import PeerConnection
 from cluster.store.replication.unit_encoding import encode_command
 from cluster.store.scripting.flags import HeaderError, read_library_header
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from cluster.node.replication.peer_commands import PeerConnection
+from cluster.node.peer_commands import PeerConnection
 from cluster.store.persistence.added_types import ADDED_TYPES, AddedType, met_types, types_in_info
 
 if TYPE_CHECKING:

@@ -3,5 +3,4 @@
 * RDB: snapshots.py (``server.saving``), snapshot_sender.py (``server.sender``), snapshot_loader.py (``server.loader``),
   backups.py, follower_report.py.
 * AOF: aof.py, aof_loading.py, aof_commands.py, aof_waits.py.
-* Failover after disk errors: failing_disk.py.
 """

@@ -14,9 +14,9 @@ import trio
 from cluster.base import clock
 from cluster.base.net.hosts import is_loopback
 from cluster.gossip.nodes import Node
+from cluster.node.peer_commands import PeerConnection, Reply
 from cluster.node.plain.roles import Roles
 from cluster.node.plain.sentinel_events import ShardView
-from cluster.node.replication.peer_commands import PeerConnection, Reply
 from cluster.store.replication.replica import peer_ip
 from cluster.store.sessions.redirections import loopback_stand_in
 

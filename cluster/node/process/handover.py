@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from cluster.base import clock, role_gate
 from cluster.failover.shutdowns.successor_search import SuccessorSearch
 from cluster.gossip.extensions import persistence_levels
-from cluster.node.replication.failover_requests import request_handover
+from cluster.node.failover_requests import request_handover
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node

@@ -3,5 +3,5 @@
 * Entry point: adapter.py.
 * On a replica: master_link.py, snapshot_receiver.py, snapshot_check.py, master_stream.py, read_delay.py.
 * Saving writes that a resync would discard: lost_writes.py.
-* Commands to other servers: peer_commands.py, failover_requests.py, replica_types.py.
+* On a master: replica_types.py.
 """

@@ -14,7 +14,7 @@ import trio
 
 from cluster.base.errors import CommandError
 from cluster.node.logins import Peer, Purpose, auth_commands
-from cluster.node.replication.peer_commands import PeerConnection
+from cluster.node.peer_commands import PeerConnection
 from cluster.store.persistence.added_types import ADDED_TYPES, AddedType, added_type_of, met_types, types_in_info
 from cluster.store.replication import foreign_commands
 from cluster.store.replication.replica import Announcement, ModuleQuery, Replica, peer_ip, replica_name

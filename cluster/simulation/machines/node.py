@@ -21,8 +21,8 @@ from cluster.gossip.state import ClusterState
 from cluster.node.cluster_mode import ClusterAdapter
 from cluster.node.migration.adapter import MigrationAdapter
 from cluster.node.monitoring.log import NOTICE
-from cluster.node.process.launch import import_everything, run_process
 from cluster.node.server import Server
+from cluster.node.startup.launch import import_everything, run_process
 from cluster.simulation.clients.connection import Connection, Reply, Word
 from cluster.simulation.system.host import Host
 from cluster.store.replication.manager import Replication

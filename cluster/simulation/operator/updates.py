@@ -8,7 +8,7 @@ from typing import Final
 
 from cluster.extensions.bootstrap.waiting import LOST_FILES
 from cluster.gossip.extensions import persistence_levels
-from cluster.node.metrics.readiness import reason_to_wait
+from cluster.node.monitoring.readiness import reason_to_wait
 from cluster.simulation.checkers.sharing import PASSWORD
 from cluster.simulation.machines.node import CONFIG_PATH, Node
 from cluster.simulation.steps.flow import Steps, Wait

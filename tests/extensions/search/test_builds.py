@@ -16,7 +16,7 @@ from cluster.extensions.search.cluster.messages import ShardRequest, ShardRespon
 from cluster.extensions.search.commands import ft__dropindexifx
 from cluster.extensions.search.extraction import Extractor
 from cluster.extensions.search.follower import Follower
-from cluster.node.metrics.readiness import reason_to_wait, unmet_condition
+from cluster.node.monitoring.readiness import reason_to_wait, unmet_condition
 from cluster.simulation.clients.connection import Connection, Reply
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.world import World

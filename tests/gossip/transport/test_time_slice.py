@@ -18,7 +18,7 @@ from cluster.gossip.effects import OpenLink, Send
 from cluster.gossip.transport import time_slice
 from cluster.gossip.transport.connection import READ_BYTES, Connection
 from cluster.gossip.transport.listener import NEW_LINKS_PER_ROUND
-from cluster.node.clients.time_slices import BREAK_ROUNDS, TimeSlices
+from cluster.node.time_slices import BREAK_ROUNDS, TimeSlices
 from tests.support.cluster_bus import DEADLINE_S, HELLO, HELLO_BYTES, Harness, in_trio, receive, running, until
 from tests.support.engines import stranger
 

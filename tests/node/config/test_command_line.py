@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.node.config.command_line import Action, LaunchOptions, absolute_path, parse_command_line, version_line
-from cluster.node.process.launch import run_process
+from cluster.node.startup.launch import run_process
 from tests.node.config.config_support import in_directory
 
 __all__ = ["in_directory"]

@@ -31,9 +31,7 @@ class Daemon:
     def start(self, *lines: str, words: tuple[str, ...] = (), patch: str = "") -> subprocess.CompletedProcess[str]:
         usual = (f"port {self.port}", "bind 127.0.0.1", "daemonize yes", "pidfile pid", "logfile log")
         (self.directory / "conf").write_text("\n".join((*usual, *lines, "")))
-        code = (
-            f"from cluster.node.process import background, start\n{patch}\nimport cluster.node.__main__ as m; m.main()"
-        )
+        code = f"from cluster.node.process import background\nfrom cluster.node.startup import start\n{patch}\nimport cluster.node.__main__ as m; m.main()"
         return subprocess.run(
             [sys.executable, "-c", code, "conf", *words],
             cwd=self.directory,

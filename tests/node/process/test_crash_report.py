@@ -48,7 +48,7 @@ FIRST_PROCESS = """if True:
     import ctypes, os, signal, sys, time
     from cluster.base.machine import MACHINE
     from cluster.node.__main__ import main
-    from cluster.node.process import launch, start
+    from cluster.node.startup import launch, start
 
     place, action = sys.argv.pop().split(": ")
     def act(*_):

@@ -134,7 +134,7 @@ def test_a_limit_that_cannot_be_read_is_taken_for_1024(monkeypatch: pytest.Monke
 def test_a_limit_without_room_for_the_server_is_refused() -> None:
     code = (
         "import resource, sys; resource.setrlimit(resource.RLIMIT_NOFILE, (32, 32));"
-        "from cluster.node.process.launch import run_process; sys.exit(run_process(['node', '--port', '0']))"
+        "from cluster.node.startup.launch import run_process; sys.exit(run_process(['node', '--port', '0']))"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, cwd=REPOSITORY, check=False)
     assert done.returncode == 1
@@ -167,7 +167,7 @@ def test_a_node_without_standard_streams_writes_its_log_nowhere(tmp_path: Path) 
     """Otherwise, another file or a socket could get the number of standard output, and with it the log lines."""
     code = (
         "import os; os.closerange(0, 3);"
-        "from cluster.node.process.launch import hold_standard_streams; hold_standard_streams();"
+        "from cluster.node.startup.launch import hold_standard_streams; hold_standard_streams();"
         "names = [os.readlink(f'/proc/self/fd/{number}') for number in range(3)];"
         "import sys; open(sys.argv[1], 'w').write(str(names))"
     )

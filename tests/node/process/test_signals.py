@@ -26,7 +26,7 @@ SIGNALLED_START = """if True:
         return sockets
 
     listening.listen_at_start = listen_and_signal
-    from cluster.node.process import launch
+    from cluster.node.startup import launch
     sys.exit(launch.run_process(sys.argv))
 """
 

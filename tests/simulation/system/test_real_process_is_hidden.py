@@ -16,7 +16,7 @@ from cluster.base import system
 from cluster.base.compat.table import IN_ALL
 from cluster.base.machine import MACHINE
 from cluster.base.machine.process import Platform
-from cluster.node.config import apply_changes
+from cluster.node import config_changes
 from cluster.node.metrics.answers import answer
 from cluster.simulation.machines.node import DIR, PLAIN_PORT
 from cluster.simulation.world import World
@@ -103,7 +103,7 @@ def test_a_node_leaves_the_limits_and_the_title_of_the_real_process_alone(patch:
     patch.setattr(resource, "getrlimit", lambda _kind: (40, 40))
     patch.setattr(resource, "setrlimit", lambda *arguments: calls.append(arguments))
     patch.setattr(system, "local_port_count", lambda: calls.append("ports") or 1)
-    patch.setattr(apply_changes, "set_title", lambda *arguments, **_options: calls.append(arguments))
+    patch.setattr(config_changes, "set_title", lambda *arguments, **_options: calls.append(arguments))
     world = World(1, cluster_plain_port=PLAIN_PORT)
     node = world.add_node()
     world.run(500)

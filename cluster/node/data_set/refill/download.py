@@ -17,7 +17,7 @@ import trio
 from cluster.base.errors import RdbError
 from cluster.base.machine import MACHINE
 from cluster.node.data_set.load import Load
-from cluster.node.replication.peer_commands import PeerConnection
+from cluster.node.peer_commands import PeerConnection
 from cluster.node.replication.snapshot_receiver import TemporaryFile
 from cluster.store.recovery.start_plan import keep_if_replaced
 from cluster.store.replication.data_files import DataFiles

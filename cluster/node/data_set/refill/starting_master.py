@@ -24,7 +24,7 @@ from cluster.base.resp.info_text import parse_info, safe_item
 from cluster.node.data_set.records.known_replicas import KnownReplicas
 from cluster.node.data_set.refill.download import STATUS, SilentSourceError, download
 from cluster.node.logins import Peer, Purpose, auth_commands
-from cluster.node.replication.peer_commands import PeerConnection
+from cluster.node.peer_commands import PeerConnection
 from cluster.store.recovery.start_plan import UNFINISHED_MAX, Plan
 from cluster.store.replication.data_files import DataFiles
 from cluster.store.replication.link import PING_WITH_DATA

@@ -15,7 +15,7 @@ import trio
 from cluster.base import clock
 from cluster.base.machine import MACHINE
 from cluster.node.logins import Peer, Purpose, auth_commands
-from cluster.node.replication.peer_commands import PeerConnection
+from cluster.node.peer_commands import PeerConnection
 from cluster.slots.hashing import key_slot
 from cluster.store.persistence.rdb_entries import Entry, EntryParser
 

@@ -13,7 +13,7 @@ import pytest
 import trio
 import trio.testing
 
-from cluster.node.process.start import _load
+from cluster.node.startup.start import _load
 from tests.support.sentinels import OurSentinel
 from tests.support.servers import REPOSITORY, OurNode, StartFailure
 from tests.support.sessions import ServerHarness
@@ -63,7 +63,7 @@ def test_nobody_is_served_after_a_load_that_failed(
 @pytest.mark.slow
 def test_an_interrupt_before_the_server_exists_ends_the_process_without_a_traceback() -> None:
     code = (
-        "import os, signal, cluster.node.process.launch as launch;"
+        "import os, signal, cluster.node.startup.launch as launch;"
         "launch.run_process = lambda _argv: os.kill(os.getpid(), signal.SIGINT);"
         "from cluster.node.__main__ import main; main()"
     )
@@ -75,7 +75,7 @@ def test_an_interrupt_before_the_server_exists_ends_the_process_without_a_traceb
 def test_a_start_that_fails_says_why(tmp_path: Path) -> None:
     """This holds for all exceptions, and for all kinds of standard error."""
     code = (
-        "import os, sys, trio, cluster.node.process.launch as launch;"
+        "import os, sys, trio, cluster.node.startup.launch as launch;"
         "fail = lambda error: (_ for _ in ()).throw(error);"
         "fork, run = OSError(11, os.strerror(11)), KeyError('reason');"
         "os.fork = lambda: fail(fork); trio.run = lambda *_, **__: fail(run);"

@@ -9,7 +9,7 @@ from cluster.failover.extensions.disk_failover import DiskFailover
 from cluster.gossip.extensions import persistence_levels
 from cluster.node.durable.disk_monitor import UNWRITTEN_BYTES_MAX
 from cluster.node.durable.hooks import ShardHooks
-from cluster.node.replication.failover_requests import request_handover
+from cluster.node.failover_requests import request_handover
 from cluster.store.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:

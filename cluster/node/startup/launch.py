@@ -33,7 +33,11 @@ from cluster.store.sessions.registry import load_command_table, recorded_names
 if TYPE_CHECKING:
     from cluster.node.server import Server
 
-IMPORTED_IF_CONFIGURED: Final = ("cluster.node.cluster_mode", "cluster.node.plain.port", "cluster.node.sentinel.start")
+IMPORTED_IF_CONFIGURED: Final = (
+    "cluster.node.cluster_mode",
+    "cluster.node.plain.port",
+    "cluster.node.startup.sentinel",
+)
 IMPORTED_AT_FIRST_USE: Final = (
     "cluster.node.migration.export_link",
     "cluster.node.migration.import_link",
@@ -44,7 +48,7 @@ IMPORTED_AT_FIRST_USE: Final = (
 
 def import_everything() -> None:
     """Import what any configuration needs, in a process that will run or fork many servers."""
-    for name in ("cluster.node.process.start", *IMPORTED_IF_CONFIGURED, *IMPORTED_AT_FIRST_USE):
+    for name in ("cluster.node.startup.start", *IMPORTED_IF_CONFIGURED, *IMPORTED_AT_FIRST_USE):
         importlib.import_module(name)
     load_command_table(REDIS_7_0)  # This imports the commands of all compatibility modes.
 
@@ -85,7 +89,7 @@ def run_process(argv: list[str], on_server: Callable[[Server], None] = lambda _s
 
 def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], None]) -> int:
     if options.sentinel_mode:
-        from cluster.node.sentinel.start import run_sentinel  # noqa: PLC0415
+        from cluster.node.startup.sentinel import run_sentinel  # noqa: PLC0415
 
         return run_sentinel(options, config, on_server)
     settings, log = config.settings, config.log
@@ -100,7 +104,7 @@ def _run(options: LaunchOptions, config: Config, on_server: Callable[[Server], N
     listeners = listen_at_start(settings, log)
     if listeners is None:
         return 1
-    from cluster.node.process.start import run_node  # noqa: PLC0415
+    from cluster.node.startup.start import run_node  # noqa: PLC0415
 
     try:
         return run_node(config, supervisor, listeners, on_server)

@@ -18,14 +18,13 @@ from cluster.node.clients.listening import (
     raise_descriptor_limit,
     remove_unix_socket,
 )
-from cluster.node.config.apply_changes import SettingsListeners
 from cluster.node.config.command_line import LaunchOptions
 from cluster.node.config.live import Config
+from cluster.node.config_changes import SettingsListeners
 from cluster.node.cron import Cron
 from cluster.node.monitoring.log import log_mode, log_start
 from cluster.node.process import imports
 from cluster.node.process.background import write_pid_file
-from cluster.node.process.ports import start_listening
 from cluster.node.process.signals import handle_signals, postpone_signals
 from cluster.node.process.supervision import Supervisor
 from cluster.node.process.system_checks import warn_of_backlog
@@ -34,6 +33,7 @@ from cluster.node.sentinel.adapter import SentinelAdapter
 from cluster.node.sentinel.command_table import build_command_table, sentinel_records
 from cluster.node.sentinel.commands import SentinelCommands
 from cluster.node.server import Server
+from cluster.node.startup.ports import start_listening
 from cluster.node.threads import Resolver
 from cluster.sentinel.engine import SentinelEngine
 from cluster.sentinel.state import SentinelState

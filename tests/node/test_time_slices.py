@@ -15,10 +15,10 @@ import pytest
 import trio
 
 from cluster.base import clock
-from cluster.node.clients.time_slices import WORK_NS
 from cluster.node.execution import dispatch
 from cluster.node.replication.master_link import ReplicaLink
 from cluster.node.replication.master_stream import MasterStream
+from cluster.node.time_slices import WORK_NS
 from cluster.store.replication.replica import Announcement, Replica, ReplicaState
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import HarnessClient, ServerHarness

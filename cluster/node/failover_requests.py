@@ -9,7 +9,7 @@ import trio
 from cluster.base import role_gate
 from cluster.base.errors import reason_of
 from cluster.gossip.extensions import persistence_levels
-from cluster.node.replication.peer_commands import PeerConnection, Reply
+from cluster.node.peer_commands import PeerConnection, Reply
 
 if TYPE_CHECKING:
     from cluster.gossip.nodes import Node

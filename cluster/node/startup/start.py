@@ -21,8 +21,8 @@ from cluster.base.machine import MACHINE
 from cluster.base.settings import Settings
 from cluster.base.system import use_single_arena
 from cluster.node.clients.listening import remove_unix_socket
-from cluster.node.config.apply_changes import SettingsListeners
 from cluster.node.config.live import Config
+from cluster.node.config_changes import SettingsListeners
 from cluster.node.cron import Cron
 from cluster.node.data_set import start as data_start
 from cluster.node.faults import set_time
@@ -30,7 +30,6 @@ from cluster.node.monitoring.log import Log, log_mode
 from cluster.node.process import imports
 from cluster.node.process.background import DEFAULT_PID_FILE, write_pid_file
 from cluster.node.process.cpu_affinity import confine
-from cluster.node.process.ports import start_listening
 from cluster.node.process.signals import handle_signals
 from cluster.node.process.supervision import Supervisor
 from cluster.node.process.system_checks import (
@@ -39,6 +38,7 @@ from cluster.node.process.system_checks import (
     warn_of_small_maxmemory,
 )
 from cluster.node.server import Server
+from cluster.node.startup.ports import start_listening
 from cluster.node.threads import REACTOR, Resolver, start_thread
 from cluster.store.persistence.crc64 import EXTENSION_MISSING
 

@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 import pytest
 import trio
 
-from cluster.node.replication import peer_commands
-from cluster.node.replication.peer_commands import PeerConnection
+from cluster.node import peer_commands
+from cluster.node.peer_commands import PeerConnection
 from cluster.store.replication.lost_writes import _parse
 from tests.support.sessions import ServerHarness
 

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from cluster.node.process.launch import IMPORTED_AT_FIRST_USE
+from cluster.node.startup.launch import IMPORTED_AT_FIRST_USE
 from tests.support.ports import lease_port
 from tests.support.servers import package_path
 from tests.test_architecture import PACKAGE, compiled_files
@@ -43,7 +43,7 @@ def run_python(code, *words, cwd):
 def test_a_node_imports_only_the_modes_that_are_configured(tmp_path, port, words, expected):
     code = """if True:
         import os, sys
-        from cluster.node.process import launch, start
+        from cluster.node.startup import launch, start
         start._log_ready = lambda *_: (print(*sys.modules, flush=True), os._exit(0))
         launch.run_process(sys.argv)
     """
@@ -60,7 +60,7 @@ def test_no_late_import_needs_a_compiled_module(tmp_path, port, is_cluster):
     """Such a module could not be loaded after an upgrade has removed its file."""
     code = """if True:
         import importlib, os, pkgutil, sys
-        from cluster.node.process import launch, start
+        from cluster.node.startup import launch, start
         def import_the_rest(settings, _log):
             before = set(sys.modules)
             names = [name for name in launch.IMPORTED_AT_FIRST_USE if settings.cluster_enabled or "migr" not in name]
