@@ -1,17 +1,29 @@
 """The server process: connects command handlers and the sans-IO protocol engines to sockets, files and timers.
 
-Start at server.py. ``Server`` holds all components of a node. Components and handlers import it only under
-``TYPE_CHECKING``, so there is no import cycle at run time.
+Start at server.py. ``Server`` holds all parts of a node, which reach one another through it and import it only as a
+type. Each line below imports at run time only from the lines under it, which .importlinter checks::
 
-* Main loop: event_loop.py (Redis's beforeSleep), cron.py (serverCron), conditions.py, time_slices.py,
-  time_share.py.
-* Timers, and threads for blocking I/O: timers.py, threads.py.
-* Requests: clients/ (sockets), execution/ (checks and dispatch), tls/, plain/ (the port for standalone clients).
-* Engine adapters: cluster_mode.py, bootstrap.py, replication/, migration/, durable/, sharing/, sentinel/.
-* Requests to other nodes, as for cluster-wide search: peer_requests.py. The password for each peer: logins.py.
-* Data: persistence/, memory/, data_set/ (its start, replacement and safety snapshots).
-* Operations: config/, process/, monitoring/, metrics/.
-* DEBUG FAULT: faults/.
+    startup/                               the start and the end of the process
+    server.py, cluster_mode.py             build the parts of a node, and those of cluster mode
+    cron.py, config_changes.py             periodic jobs (Redis's serverCron); what CONFIG SET must update
+    plain/, metrics/                       the ports for standalone clients and for HTTP
+    failing_disk.py                        the failover after disk errors
+    durable/, migration/, sharing/,        the adapters of the other engines
+      sentinel/, bootstrap.py
+    administrators.py, faults/             who may join the cluster; DEBUG FAULT
+    data_set/, persistence/, replication/  the data set, its files and its replicas; these three import one another
+    event_loop.py, conditions.py           Redis's beforeSleep; the cached state that request checks read
+    execution/                             checks and dispatch of a request, and scripts
+    clients/                               client sockets and sessions
+    config/                                directives and the configuration file
+    process/                               shutdown, supervision, settings of the operating system
+    monitoring/                            INFO, the log, statistics
+    memory/                                accounting and eviction
+    peer_requests.py, failover_requests.py requests to other servers
+    peer_commands.py, logins.py            the connection for such requests, and the password for each peer
+    tls/                                   certificates and encrypted sockets
+    timers.py, threads.py                  timers, and threads for blocking I/O
+    time_slices.py, time_share.py          how long clients and background work may run
 
 Background work must keep up with any write rate that a master accepts, so its budget grows with the load
 (tests/node/test_throughput.py):

@@ -26,6 +26,8 @@ WORK_NS: Final = 50_000_000
 
 Ordinary event-loop iterations are much shorter, so their writes still share one fsync and one log marker.
 """
+FLUSH_BYTES: Final = 2 << 20
+"""The size of the replies after which an event-loop iteration serves no further client, but sends them first."""
 BREAK_ROUNDS: Final = 16
 """Rounds of trio's scheduler between time slices. A PING on an open link needs one, and a new link several."""
 BREAK_S_MIN: Final = 0.02

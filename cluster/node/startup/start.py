@@ -123,7 +123,7 @@ async def _serve(server: Server) -> int:
         if not server.exit_requested.is_set():
             if MACHINE.process.owns_interpreter:
                 LATE_IMPORTS.enable(start_thread, server.report_exception)
-            data_start.complete(server, loaded)
+            data_start.complete(server, loaded, None if server.cluster is None else cluster_mode.join_cluster)
             serve()
             nursery.start_soon(cron.run)
             _log_ready(server.settings, server.log)

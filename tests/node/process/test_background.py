@@ -31,7 +31,8 @@ class Daemon:
     def start(self, *lines: str, words: tuple[str, ...] = (), patch: str = "") -> subprocess.CompletedProcess[str]:
         usual = (f"port {self.port}", "bind 127.0.0.1", "daemonize yes", "pidfile pid", "logfile log")
         (self.directory / "conf").write_text("\n".join((*usual, *lines, "")))
-        code = f"from cluster.node.process import background\nfrom cluster.node.startup import start\n{patch}\nimport cluster.node.__main__ as m; m.main()"
+        imports = "from cluster.node.process import background\nfrom cluster.node.startup import start"
+        code = f"{imports}\n{patch}\nimport cluster.node.__main__ as m; m.main()"
         return subprocess.run(
             [sys.executable, "-c", code, "conf", *words],
             cwd=self.directory,
