@@ -3,10 +3,10 @@
     python -m checks.follower_cost                           Redis as master and replica
     python -m checks.follower_cost --kind ours --writes 10000000
 
-A master has two replicas, of which the follower reads one. Both apply the same writes at the same time, so a change in
-the machine's speed affects them alike. Each write is a SET of one of 100,000 keys to 64 random hexadecimal digits, in
-pipelines of 1,000. Times are CPU seconds, user and system. The limit of the replay is for the compiled build, which
-HASHSLOT_PACKAGE selects.
+A master has two replicas, of which the follower reads one. Both apply the same writes at the same time and on the same
+core, so a change in the machine's speed affects them alike. The master, the client and the follower use the other
+cores. Each write is a SET of one of 100,000 keys to 64 random hexadecimal digits, in pipelines of 1,000. Times are CPU
+seconds, user and system. The limit of the replay is for the compiled build, which HASHSLOT_PACKAGE selects.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ import socket
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -47,6 +47,21 @@ def _cpu_s(pid: int) -> float:
 
 def _peak_mb(pid: int) -> float:
     return int(Path(f"/proc/{pid}/status").read_text().partition("VmHWM:")[2].split()[0]) / 1024
+
+
+@contextlib.contextmanager
+def _sharing_one_core(replicas: Sequence[Server], master: Server) -> Iterator[None]:
+    """Give the replicas a core for themselves. Processes that start meanwhile inherit the others."""
+    cores = os.sched_getaffinity(0)
+    own = {max(cores)}
+    for replica in replicas:
+        os.sched_setaffinity(replica.pid, own)
+    for pid in (0, master.pid):
+        os.sched_setaffinity(pid, cores - own or own)
+    try:
+        yield
+    finally:
+        os.sched_setaffinity(0, cores)
 
 
 def _replicas_s(master: Server, replicas: Sequence[Server], pipelines: Sequence[bytes], count: int) -> list[float]:
@@ -93,7 +108,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         for replica in replicas:
             follow(replica, master)
             in_sync(master, replica)
-        with Follower(master.address, directory) as follower:
+        with _sharing_one_core(replicas, master), Follower(master.address, directory) as follower:
             follower.await_point()
             (followed,) = [replica for replica in replicas if "slave0" in replica.info("replication")]
             replicas.sort(key=lambda replica: replica is followed)
