@@ -227,6 +227,8 @@ def _add_node_options(parser: argparse.ArgumentParser) -> None:
 def _doctor_options(parser: argparse.ArgumentParser) -> None:
     text = f"fail if a certificate expires within N days (default {CERTIFICATE_DAYS})"
     parser.add_argument("--certificate-days", type=int, default=CERTIFICATE_DAYS, metavar="N", help=text)
+    text = "fail if backup --follow has no recent restore point in DIR; for Redis and Valkey, whose nodes cannot tell"
+    parser.add_argument("--backup", metavar="DIR", help=text)
 
 
 def _backup_options(parser: argparse.ArgumentParser) -> None:

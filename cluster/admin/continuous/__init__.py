@@ -9,7 +9,7 @@ position of a stream, and a *segment* holds a range of the stream's bytes. Each 
   base, ``standalone`` finds the master outside a cluster, and ``retention`` selects the files to delete.
 - Files: ``archive``, ``frames``. docs/reference/continuous-backup.md specifies the layout.
 - Following: ``follower`` is the loop, ``survey`` asks the nodes over ``links``, ``recorder`` copies one stream,
-  ``unknown_commands`` notices what a replay would fail on, ``pruning`` deletes, and ``journal`` reports.
+  ``unknown_commands`` notices what a replay would fail on, ``pruning`` deletes, and ``journal`` and ``health`` report.
 - Restoring: ``rebuild`` makes an ordinary backup of a point with ``replay``. ``listing`` shows the periods, and
   ``search`` finds commands.
 - ``commands`` checks the options, and ``times`` parses and prints times.

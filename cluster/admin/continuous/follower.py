@@ -23,6 +23,7 @@ from cluster.admin.connection import Link, call, call_text, info_field
 from cluster.admin.continuous import unknown_commands
 from cluster.admin.continuous.archive import PointLog, WritableArchive
 from cluster.admin.continuous.catalog import Base, Position, Segment
+from cluster.admin.continuous.health import metrics_text
 from cluster.admin.continuous.journal import Journal
 from cluster.admin.continuous.links import ANSWER_TIMEOUT_S
 from cluster.admin.continuous.points import Indexes, Point, Users
@@ -42,7 +43,7 @@ _RETRY_MS: Final = 200
 """The time between two attempts while there is no point, or a shard is not recorded."""
 _WAKE_S: Final = 0.1
 _USERS_MS: Final = 5000
-_METRICS_MS: Final = 15_000
+_METRICS_MS: Final = 5000
 _LAST_POINT_MS: Final = 2500
 """The time for which a follower that was told to stop waits for the streams to reach its last point."""
 _PENDING_MAX: Final = 100_000
@@ -378,7 +379,7 @@ class Follower:
         self._survey.links.ask(listening, [("REPLCONF", "BACKUP-POINT", age_ms)])
         if self._reported_unix_ms and self._is_due("metrics", _METRICS_MS):
             with contextlib.suppress(OSError):
-                self._archive.write_metrics(_metrics_text(self._reported_unix_ms))
+                self._archive.write_metrics(metrics_text(self._reported_unix_ms))
 
 
 def _index_commands(link: Link | None) -> list[list[bytes]]:
@@ -387,9 +388,3 @@ def _index_commands(link: Link | None) -> list[list[bytes]]:
         raise Refused("[ERR] The master does not answer.")
     count = info_field(call_text(link, "INFO", "search", timeout_s=ANSWER_TIMEOUT_S), "search_number_of_indexes")
     return [] if count == "0" else list(call(link, "FT._DEFINITIONS", timeout_s=ANSWER_TIMEOUT_S))
-
-
-def _metrics_text(point_unix_ms: int) -> str:
-    """Return the metric that Hashslot's nodes have, for node_exporter beside Redis or Valkey."""
-    name = "hashslot_restore_point_timestamp_seconds"
-    return f"# TYPE {name} gauge\n{name} {point_unix_ms // 1000}\n"

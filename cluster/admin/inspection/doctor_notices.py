@@ -69,6 +69,15 @@ def failing_follower(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         yield Finding(severity, f"backup --follow is behind: {last}", "its output names the cause")
 
 
+def stale_archive(directory: str, age_s: int | None) -> Iterator[Finding]:
+    """Find a ``backup --follow`` that has ended or lags, from the age of the last restore point in its directory."""
+    advice = "start backup --follow again; if it is running, its output names the cause"
+    if age_s is None:
+        yield Finding(Severity.ERROR, f"{directory} has no restore point yet", advice)
+    elif age_s > _POINT_AGE_MAX_S:
+        yield Finding(Severity.ERROR, f"the last restore point in {directory} is {age_s} seconds old", advice)
+
+
 def index_builds(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
     for report in reports:
         if (percent := build_percent(report.fields)) is not None:

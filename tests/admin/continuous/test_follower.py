@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.admin.continuous.archive import Archive
+from cluster.admin.continuous.health import metrics_text
 from tests.support.certificates import shared_certificates, tls_server
 from tests.support.clusters import ClusterFixture
 from tests.support.followers import Follower, now_ms
@@ -116,6 +117,20 @@ def test_doctor_reports_a_follower_that_has_died_until_it_is_switched_off(store:
 
         assert (examined.returncode, "backup --follow is not running" in examined.stdout) == (1, True)
         assert hashslot_cli("doctor", master.address).returncode == 0
+
+
+@pytest.mark.real_redis
+def test_doctor_with_the_directory_reports_an_old_restore_point_of_a_redis_server(store: Path) -> None:
+    with make_server("real", **AT_ONCE) as master, Follower(master.address, store) as follower:
+        metrics = store / "metrics.prom"
+        eventually(metrics.exists, timeout=60)
+        assert hashslot_cli("doctor", master.address, "--backup", str(store)).returncode == 0
+        follower.kill9()
+        metrics.write_text(metrics_text(now_ms() - 100_000))
+
+        examined = hashslot_cli("doctor", master.address, "--backup", str(store))
+
+        assert (examined.returncode, f"restore point in {store} is 10" in examined.stdout) == (1, True)
 
 
 def test_retention_takes_new_bases_without_a_gap_and_deletes_the_old_ones(store: Path, target: Server) -> None:
