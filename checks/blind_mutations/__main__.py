@@ -31,25 +31,24 @@ _NOT_COPIED: Final = shutil.ignore_patterns(".git", ".venv", ".*_cache", "__pyca
 
 def numbers(text: str) -> list[int]:
     ranges = [part.split("-") for part in text.split(",")]
-    chosen = [number for ends in ranges for number in range(int(ends[0]), int(ends[-1]) + 1)]
-    if max(chosen) >= PER_SEED:
-        raise ValueError(text)
-    return chosen
+    return [number for ends in ranges for number in range(int(ends[0]), int(ends[-1]) + 1)]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(
         "python -m checks.blind_mutations", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("numbers", type=numbers, help=f"which of the seed's {PER_SEED} mutations to try: 0-59 or 3,17")
+    parser.add_argument("numbers", type=numbers, help="which of the drawn mutations to try: 0-59 or 3,17")
     parser.add_argument("--seed", type=int, required=True)
     parser.add_argument("--part", choices=PARTS, default="core", help="the code to mutate (default core)")
     parser.add_argument("--seconds", type=float, default=10, help="CPU time of the tests for one mutation (default 10)")
-    parser.add_argument("--draw", type=int, default=PER_SEED, help="draw only the first mutations, which is faster")
+    parser.add_argument("--draw", type=int, default=PER_SEED, help=f"mutations to draw (default {PER_SEED})")
     parser.add_argument(
         "--generator-seconds", type=float, default=0, help="CPU time of the dense generator for a survivor of `safety`"
     )
     options, for_pytest = parser.parse_known_args()
+    if max(options.numbers) >= options.draw:
+        parser.error(f"only {options.draw} mutations are drawn; see --draw")
     copy = ROOT / "build/blind-mutations" / f"{options.part}-{options.seed}"
     if not (copy / "mutations.json").exists():
         shutil.copytree(ROOT, copy, ignore=_NOT_COPIED, dirs_exist_ok=True)
