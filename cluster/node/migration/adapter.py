@@ -107,7 +107,7 @@ class ServerData:
             if server.aof.state is AofState.ON or not server.settings.save or saver.file_on_disk >= wanted:
                 return True
             if saver.files_begun < wanted or saver.child is None:
-                saver.schedule_save()
+                saver.bgsave_scheduled = True
             return False
 
         return is_saved

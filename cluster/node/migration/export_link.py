@@ -109,7 +109,10 @@ class ExportLinks:
         self._ask_for_effects()
 
     def _ask_for_effects(self) -> None:
-        self._server.event_loop.export_writes_to(self._writes.feed if self.wants_effects else None)
+        event_loop = self._server.event_loop
+        if self.wants_effects != (event_loop.export_writes is not None):
+            event_loop.export_writes = self._writes.feed if self.wants_effects else None
+            self._server.conditions.refresh()
 
     def _begin_snapshot(self) -> None:
         """Fork for at most one link, so that clients are served between two forks."""
@@ -225,7 +228,7 @@ class _Connection:
             self._end(lost=f"Can't start the snapshot: fork: {text_of(problem)}")
             return
         child = self.snapshot.child
-        server.reactor.begin_busy_task()
+        server.reactor.busy_tasks += 1
         server.nursery.start_soon(self._collect, child)
         self._wait.cancel()
         server.saving.saver.count_fork(child)
@@ -426,7 +429,7 @@ class _Connection:
     def _drop_snapshot(self) -> None:
         snapshot, self.snapshot = self.snapshot, None
         if snapshot is not None:
-            self._server.reactor.end_busy_task()
+            self._server.reactor.busy_tasks -= 1
             snapshot.close()
 
     def _release(self) -> None:
