@@ -14,11 +14,10 @@ from cluster.base.resp.parser import BIG_BULK_BYTES, FastParser, ParserLimits, R
 from cluster.base.resp.replies import INCOMPLETE, InvalidReply, ReplyReader
 from cluster.gossip.nodes import NodeFlags
 from cluster.gossip.transport.token_handshake import (
-    EXTENDED,
     MAGIC,
     NONCE_BYTES,
-    PROOFS_BYTES,
     TOKEN_REQUIRED_REPLY,
+    VERSION,
     Handshake,
     Outcome,
 )
@@ -235,7 +234,6 @@ def handshake_target() -> Target:
         caller.greeting + proofs + b"".join(map(caller.authenticator.wrap, contents)),
         to_caller + answer + b"".join(map(listener.authenticator.wrap, contents)),
         TOKEN_REQUIRED_REPLY,
-        TOKEN_REQUIRED_REPLY + bytes(PROOFS_BYTES),  # The form of release 0.8.
     )
 
     def outcome(chunks: Iterable[bytes], is_caller: bool) -> tuple[Outcome, bytes]:
@@ -266,7 +264,7 @@ def handshake_target() -> Target:
     return Target(
         "handshake",
         samples,
-        (MAGIC, EXTENDED, b"\xff", b"?", b"!", bytes(32), b"\0\1\0\1"),
+        (MAGIC, VERSION, b"\xff", b"?", b"!", bytes(32), b"\0\1\0\1"),
         parse,
         (BusError,),
         compare,

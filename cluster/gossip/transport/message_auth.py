@@ -1,11 +1,11 @@
 """Message authentication for bus links that have proved a token. Traffic is signed, but not encrypted.
 
-The byte stream is framed as records: a 4-byte length, the content, and an HMAC-SHA-256 over an 8-byte sequence number,
-the length and the content. Each direction has its own key and counts from 0; the sequence number is not transmitted. No
-byte of a record is returned before its HMAC is verified. A large message spans many records.
+The byte stream is framed as records: a 4-byte length, the content, and a keyed BLAKE2s over an 8-byte sequence number
+and the content's SHA-256. Each direction has its own key and counts from 0; the sequence number is not transmitted. No
+byte of a record is returned before its code is verified. A large message spans many records.
 
-After an extended handshake, a keyed BLAKE2s over the sequence number and the content's SHA-256 replaces the HMAC.
-A broadcast is then hashed once for all links, such as the 700 kB of FAIL messages when 300 of 1,000 nodes fail.
+Because the code covers only a digest of the content, a broadcast is hashed once for all links, such as the 700 kB of
+FAIL messages when 300 of 1,000 nodes fail.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ RECORD_BYTES_MAX: Final = 64 * 1024
 """The maximum payload of one record."""
 MAC_BYTES: Final = 32
 LENGTH: Final = Struct(">I")
-_SIGNED_HEAD: Final = Struct(">QI")
 _NUMBER: Final = Struct(">Q")
 _FORGED: Final = "Closing a link of the cluster bus, because a message failed authentication."
 
@@ -33,31 +32,27 @@ Digests: TypeAlias = dict[tuple[int, int], tuple[memoryview, bytes]]
 class _Direction:
     """The key and the number of the next record."""
 
-    __slots__ = ("_key", "_number", "_signs_digests")
+    __slots__ = ("_key", "_number")
 
-    def __init__(self, key: bytes, signs_digests: bool) -> None:
+    def __init__(self, key: bytes) -> None:
         self._key = key
-        self._signs_digests = signs_digests
         self._number = 0
 
     def sign_next(self, content: bytes | memoryview, digest: bytes = b"") -> bytes:
         """``digest`` is the SHA-256 of the content, if it is known."""
         number = self._number
         self._number += 1
-        if self._signs_digests:
-            return blake2s(_NUMBER.pack(number) + (digest or sha256(content).digest()), key=self._key).digest()
-        return hmac.digest(self._key, _SIGNED_HEAD.pack(number, len(content)) + content, "sha256")
+        return blake2s(_NUMBER.pack(number) + (digest or sha256(content).digest()), key=self._key).digest()
 
 
 class MessageAuthenticator:
     """One end of a link: it signs what it sends, and checks what it receives."""
 
-    __slots__ = ("_incoming", "_outgoing", "_signs_digests", "_unfinished")
+    __slots__ = ("_incoming", "_outgoing", "_unfinished")
 
-    def __init__(self, sending_key: bytes, receiving_key: bytes, *, signs_digests: bool = False) -> None:
-        self._outgoing = _Direction(sending_key, signs_digests)
-        self._incoming = _Direction(receiving_key, signs_digests)
-        self._signs_digests = signs_digests
+    def __init__(self, sending_key: bytes, receiving_key: bytes) -> None:
+        self._outgoing = _Direction(sending_key)
+        self._incoming = _Direction(receiving_key)
         self._unfinished = b""
 
     def wrap(self, content: bytes | memoryview, digest: bytes = b"") -> bytes:
@@ -67,8 +62,6 @@ class MessageAuthenticator:
     def wrap_head(self, rest: memoryview, digests: Digests) -> bytes:
         """Return the record with the first bytes of ``rest``, the end of a buffer that other links may send too."""
         content = rest[:RECORD_BYTES_MAX]
-        if not self._signs_digests:
-            return self.wrap(content)
         place = id(rest.obj), len(rest)
         known = digests.get(place)
         if known is None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hmac
 import os
+from hashlib import blake2s, sha256
 
 import pytest
 
@@ -86,20 +87,31 @@ def test_holder_of_a_former_key_cannot_sign_on_a_link_that_has_proved_a_current_
 
 
 @pytest.mark.parametrize("is_caller", [False, True])
-def test_handshake_and_records_keep_the_format_of_release_0_8_for_its_nodes(is_caller: bool) -> None:
-    mine, theirs = end(A, B, C, is_caller=is_caller), TOKEN_REQUIRED + bytes(range(NONCE_BYTES))
+def test_handshake_and_records_keep_the_format_of_release_0_9(is_caller: bool) -> None:
+    mine, theirs = end(A, B, is_caller=is_caller), b"HStok1!HSkeys2\0" + bytes(range(24))
     greetings = mine.greeting + theirs if is_caller else theirs + mine.greeting
     me, peer = (b"caller", b"listener") if is_caller else (b"listener", b"caller")
 
     def derived(token: bytes, label: bytes) -> bytes:
         return hmac.digest(token, label + b"\0" + greetings, "sha256")
 
-    sent = mine.feed(theirs + derived(A, b"proof of " + peer) + derived(B, b"proof of " + peer))
+    def proofs_of(role: bytes) -> bytes:
+        return b"\2" + derived(A, b"proof of " + role) + derived(B, b"proof of " + role)
 
-    assert sent.removeprefix(mine.greeting) == derived(A, b"proof of " + me) + derived(B, b"proof of " + me)
+    sent = mine.feed(theirs + proofs_of(peer))
+
+    assert mine.greeting.startswith(b"HStok1!HSkeys2\0") and sent.removeprefix(mine.greeting) == proofs_of(me)
     assert mine.authenticator is not None
-    code = hmac.digest(derived(A, b"key of " + me), bytes(8) + b"\0\0\0\4ping", "sha256")
+    code = blake2s(bytes(8) + sha256(b"ping").digest(), key=derived(A + b" " + B, b"key of " + me)).digest()
     assert mine.authenticator.wrap_head(memoryview(b"ping"), {}) == b"\0\0\0\4ping" + code
+
+
+@pytest.mark.parametrize("is_caller", [False, True])
+def test_greeting_of_another_version_counts_as_no_greeting(is_caller: bool) -> None:
+    mine = end(A, is_caller=is_caller)
+
+    assert mine.feed(TOKEN_REQUIRED + bytes(NONCE_BYTES)) == b""
+    assert mine.outcome is Outcome.NO_GREETING
 
 
 def test_broadcast_is_hashed_once_for_all_links() -> None:
