@@ -99,6 +99,6 @@ def on_pause_request(ctx: Context, link: Link, sender: Node | None, message: Mes
 
 
 def register(ctx: Context) -> None:
-    ctx.handlers[MessageType.MFSTART] = lambda link, sender, message: on_pause_request(ctx, link, sender, message)
+    """MFSTART has a second meaning, so shutdowns/graceful_shutdown.py has its handler."""
     ctx.hooks.on_header.append(lambda sender, header: on_header(ctx, sender, header))
     ctx.hooks.on_new_master.append(lambda: reset(ctx))

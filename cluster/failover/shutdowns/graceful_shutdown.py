@@ -122,17 +122,16 @@ def on_handover_request(ctx: Context, master: Node) -> None:
     manual.ask_master_to_pause(ctx, master)
 
 
+def on_mfstart(ctx: Context, link: Link, sender: Node | None, message: Message) -> None:
+    """Handle MFSTART. From this node's master it requests a handover, and from a replica a pause, as in Redis."""
+    if sender is not None and sender is ctx.state.myself.master:
+        on_handover_request(ctx, sender)
+    else:
+        manual.on_pause_request(ctx, link, sender, message)
+
+
 def register(ctx: Context) -> None:
-    """Register the handler for MFSTART from a master. Any other MFSTART is a replica's request for a pause."""
-    on_pause_request = ctx.handlers[MessageType.MFSTART]
-
-    def handle(link: Link, sender: Node | None, message: Message) -> None:
-        if sender is not None and sender is ctx.state.myself.master:
-            on_handover_request(ctx, sender)
-        else:
-            on_pause_request(link, sender, message)
-
-    ctx.handlers[MessageType.MFSTART] = handle
+    ctx.handlers[MessageType.MFSTART] = lambda link, sender, message: on_mfstart(ctx, link, sender, message)
 
 
 def _is_reachable(node: Node) -> bool:
