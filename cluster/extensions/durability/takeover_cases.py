@@ -1,7 +1,10 @@
 """The decision tables for a takeover and its aftermath, as pure functions that takeover.py and lineage.py act on.
 
-A takeover creates a *child* of the initiator's former shard, the *parent*. Two children are *siblings*. A shard has
-*served* if it can have acknowledged a write.
+Suppose that the shard of A, B and C has lost its majority, and an operator sends CLUSTER FAILOVER TAKEOVER to B. Then B
+is the *initiator* of a new shard, which is a *child* of the former one, its *parent*. If C gets the command too while
+it cannot reach B, its child is a *sibling* of B's. When these nodes meet again, each must decide whether to stay in its
+shard or to join the other. That depends on whether a shard has *served*, which means that it can have acknowledged a
+write.
 """
 
 from __future__ import annotations
@@ -183,7 +186,8 @@ def resolution_in_sibling(
     mine: Rank, theirs: Rank, *, is_founder: bool, has_keys: bool, is_leaderless: bool
 ) -> Resolution:
     """Return the resolution for a node of a sibling. ``is_leaderless``: it knows no master with a majority."""
-    # A node that has only joined an unused shard cannot lead it. Without its initiator, it would wait for ever.
+    # B and C each take over, and D joins B's shard. If B dies before that shard serves, D cannot be elected in it.
+    # So D gives way to C's shard, even if B's ranks higher.
     if mine > theirs and (mine.has_served or is_founder or not is_leaderless):
         return Resolution.STAY
     # A node that has joined has no position until it has synchronised, but may have all of its initiator's data.
