@@ -241,6 +241,17 @@ def test_empty_node_does_not_bootstrap_a_cluster_with_a_listed_node_that_lacks_t
     assert [len(node.state.nodes) for node in nodes] == [1, 1, 1]
 
 
+def test_empty_node_with_a_password_rejoins_a_cluster_that_has_none_yet() -> None:
+    members = " ".join(f"10.0.0.{number}:{PORT}" for number in (1, 2, 3))
+    world = World(1, cluster_members=members, cluster_replicas=2)
+    nodes = [outsider(world, "") for _ in range(3)]
+    world.run(2000)
+
+    for replica in [node for node in nodes if node.state.myself.is_replica]:
+        erase_and_restart(replica, OLD)
+        assert is_meshed(nodes) and replica.state.myself.is_replica
+
+
 def test_node_without_the_password_does_not_replace_a_member_that_was_down_when_another_one_joined(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -209,10 +209,10 @@ class BootstrapEngine:
             self._reconciler.on_node_info(link, header, node_info)
 
     def _requires_key_of(self, other: NodeInfo) -> bool:
-        """Return whether a node must have proved a password. Only clusters with members of release 0.8 do without.
+        """Return whether a node must have proved a password. Only a cluster with a member that has none does without.
 
-        A member that is merely down is no sign of such a cluster, although it may be unproven here. Any empty node at
-        its address could otherwise replace it.
+        That is so while a rolling update introduces the first password. A member that is merely down is no sign of it,
+        although it may be unproven here. Any empty node at its address could otherwise replace it.
         """
         nodes = self._ctx.state.nodes
         if self.stage not in IN_CLUSTER:

@@ -7,11 +7,11 @@ A required ``cluster-token`` decides alone, in the handshake. Otherwise a messag
 3. its link has proved what its sender, a member, has proved last; or
 4. its sender is an *unproven* member, which has never proved anything, and protected mode does not refuse the address.
 
-Redis, Valkey and release 0.8 cannot prove a key. They become unproven members through an administrator's MEET on this
-node, or through a member's gossip. They may ping this node before it has heard of them, so while a member is unproven,
-unknown senders get answers too. Their MEET is never admitted. After CLUSTER FORGET, an unproven member keeps getting
-such answers until it falls silent. Otherwise the old nodes of a hand-over would reach no master, and would reply
-CLUSTERDOWN to the clients that they must redirect.
+Redis and Valkey cannot prove a key. They become unproven members through an administrator's MEET on this node, or
+through a member's gossip. They may ping this node before it has heard of them, so while a member is unproven, unknown
+senders get answers too. Their MEET is never admitted. After CLUSTER FORGET, an unproven member keeps getting such
+answers until it falls silent. Otherwise the old nodes of a hand-over would reach no master, and would reply CLUSTERDOWN
+to the clients that they must redirect.
 
 Suppose that M is down while N joins. M has proved nothing to N, so anyone could use its id there. Gossip therefore
 *reports* that M has proved a key, and N then demands one too. But M may return with an old password that N never had.
@@ -213,7 +213,7 @@ class Admission:
         )
 
     def _answers_strangers(self) -> bool:
-        """An empty node with ``cluster-members`` does so too, since it may have to rejoin a cluster of release 0.8."""
+        """An empty node with ``cluster-members`` does so too, since its cluster may not have the password yet."""
         return self._is_seeking or any(self._unproven())
 
     @property

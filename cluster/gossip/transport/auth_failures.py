@@ -18,8 +18,7 @@ OTHER_PASSWORD: Final = (
 )
 MEMBER_LACKS_KEY: Final = (
     "it has not proved an administrator's password, although this member has done so before. Give it a current "
-    "password. If it has become Redis, Valkey or Hashslot 0.8, send this node "
-    "CONFIG SET cluster-bus-open yes"
+    "password. If it has become Redis or Valkey, send this node CONFIG SET cluster-bus-open yes"
 )
 PROTECTED_MODE: Final = (
     "protected mode refuses other machines while the default user has no password. Give all nodes the same "

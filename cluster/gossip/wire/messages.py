@@ -66,7 +66,7 @@ class GossipEntry(NamedTuple):
     flags: NodeFlags
     second_port: int = 0
     key_flags: int = 0
-    """The flags of key_reports.py, in ``notused1``. Redis, Valkey and release 0.8 send zero and do not read it."""
+    """The flags of key_reports.py, in ``notused1``. Redis and Valkey send zero and do not read it."""
 
 
 @attrs.frozen

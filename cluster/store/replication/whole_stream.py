@@ -7,7 +7,7 @@ those writes. B has the proof if it has applied all that it has received, and it
 (node/replication/master_link.py). An empty read is not enough, because it also follows a reset whose error a failed
 send has consumed.
 
-The FIN of Redis or of Hashslot 0.8 proves nothing, and neither does that of a proxy, which may turn a reset into a FIN.
+The FIN of Redis proves nothing, and neither does that of a proxy, which may turn a reset into a FIN.
 B therefore names its source port in the handshake, and A promises the above only if it sees the same port.
 
 A reset discards the megabytes that the kernel would still deliver to a lagging replica. So A omits it if those end
