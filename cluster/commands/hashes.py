@@ -20,6 +20,7 @@ from cluster.store.sessions.registry import command
 from cluster.store.sessions.scanning import (
     EMPTY_SCAN,
     check_repeated_draws,
+    draws_pairs,
     parse_cursor,
     parse_draw_count,
     parse_scan_options,
@@ -170,11 +171,7 @@ def hscan(client: Session, argv: list[bytes]) -> bytes:
 @command("hrandfield")
 def hrandfield(client: Session, argv: list[bytes]) -> bytes:
     count = -1 if len(argv) == 2 else parse_draw_count(argv[2])
-    with_values = len(argv) == 4 and argv[3].lower() == b"withvalues"
-    if len(argv) > 3 and not with_values:
-        raise CommandError(errors.SYNTAX)
-    if with_values and not -(INT64_MAX // 2) <= count <= INT64_MAX // 2:
-        raise CommandError(b"ERR value is out of range")
+    with_values = draws_pairs(argv, count, b"withvalues")
     fields = client.db.hash_to_read(argv[1])
     size, rng = fields.live_size(), client.server.rng
     if not size or count == 0:

@@ -19,13 +19,13 @@ from cluster.base.resp.long_replies import BATCH, merged
 from cluster.store.keyspace.access.sorted_sets import SortedSet, Window
 from cluster.store.keyspace.members import drawn_batches, sample_positions
 from cluster.store.keyspace.sorted_sets import SortedSetValue
-from cluster.store.keyspace.strings import INT64_MAX
 from cluster.store.sessions.arguments import parse_double, parse_integer, parse_pop
 from cluster.store.sessions.blocking import Pop, pop_first
 from cluster.store.sessions.registry import command
 from cluster.store.sessions.scanning import (
     EMPTY_SCAN,
     check_repeated_draws,
+    draws_pairs,
     parse_cursor,
     parse_draw_count,
     parse_scan_options,
@@ -213,11 +213,7 @@ def _listpack_score(score: float) -> bytes:
 @command("zrandmember")
 def zrandmember(client: Session, argv: list[bytes]) -> bytes:
     count = 1 if len(argv) == 2 else parse_draw_count(argv[2])
-    with_scores = len(argv) == 4 and argv[3].lower() == b"withscores"
-    if len(argv) > 3 and not with_scores:
-        raise CommandError(errors.SYNTAX)
-    if with_scores and not -(INT64_MAX // 2) <= count <= INT64_MAX // 2:
-        raise CommandError(b"ERR value is out of range")
+    with_scores = draws_pairs(argv, count, b"withscores")
     members = client.db.sorted_set_to_read(argv[1])
     size, rng = members.size(), client.server.rng
     if not size or not count:

@@ -19,7 +19,7 @@ from cluster.base.resp.long_replies import Elements
 from cluster.store.keyspace.access.collection import Collection
 from cluster.store.keyspace.database import Database
 from cluster.store.keyspace.glob import Matcher, matcher, text_within
-from cluster.store.keyspace.strings import INT64_MIN, parse_int64
+from cluster.store.keyspace.strings import INT64_MAX, INT64_MIN, parse_int64
 from cluster.store.persistence.added_types import ADDED_TYPES
 from cluster.store.sessions.arguments import parse_integer
 from cluster.store.sessions.session import Session
@@ -202,6 +202,16 @@ def parse_draw_count(text: bytes) -> int:
     if count == INT64_MIN:
         raise CommandError(_RANGE)
     return count
+
+
+def draws_pairs(argv: list[bytes], count: int, option: bytes) -> bool:
+    """Return whether ``option``, such as WITHVALUES, follows the count of random members. Raises CommandError."""
+    has_option = len(argv) == 4 and argv[3].lower() == option
+    if len(argv) > 3 and not has_option:
+        raise CommandError(errors.SYNTAX)
+    if has_option and not -(INT64_MAX // 2) <= count <= INT64_MAX // 2:
+        raise CommandError(b"ERR value is out of range")
+    return has_option
 
 
 def check_repeated_draws(client: Session, count: int) -> None:
