@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from cluster.simulation import checkers
-from cluster.simulation.checkers.promises import WAIVERS
+from cluster.simulation.checkers.promises import WAIVERS, Promise
+from cluster.simulation.machines.cli import contact
 from cluster.simulation.script import Script, perform, run, steps_in
 from cluster.simulation.world import World
 
@@ -195,3 +196,109 @@ def test_a_replica_need_not_have_the_keys_that_its_former_shard_has_migrated() -
     perform(world, f"wait 50; {READ_AFTER_TAKEOVER}")
 
     assert world.checker.replies.lost["failover"]
+
+
+def waiver_after(steps: str, promise: Promise, node: int = 0) -> str | None:
+    """Return the waiver that would cover a breach by a node after these steps."""
+    world = World(1)
+    perform(world, steps)
+    return world.checker.promises.case(promise, 0, world.nodes[node], world.nodes[-1]).waiver
+
+
+@pytest.mark.parametrize(
+    ("steps", "waiver"),
+    [
+        ("kill node0; start node0", None),
+        ("stop node0 NOSAVE; start node0", "restore"),
+        ("send node0 SHUTDOWN NOSAVE SAVE", None),
+        ("copy-folder node0; send node0 SET a b; kill node0; put-back node0 data; start node0", "restore"),
+        ("kill node0; copy-folder node0; put-back node0 data; start node0", None),
+        ("kill node0; erase node0 data; start node0", None),
+    ],
+    ids=["crash", "nosave", "refused-nosave", "older-files", "same-files", "no-files"],
+)
+def test_restore_waiver_needs_changed_data_files_or_an_obeyed_nosave(steps: str, waiver: str | None) -> None:
+    assert waiver_after(f"servers 2; wait 100; {steps}; until node0 ready", Promise.BEST_COPY) == waiver
+
+
+def test_a_refill_after_shutdown_nosave_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.node.process.shutdown.Stopping.rolls_back", False)
+
+    with pytest.raises(AssertionError, match="not with the restored snapshot"):
+        lost(f"servers 2; {OLD_SNAPSHOT}; stop node0 NOSAVE; start node0; wait 1500")
+
+
+@pytest.mark.parametrize(
+    ("steps", "node", "waiver"),
+    [
+        ("send node1 CLUSTER FAILOVER TAKEOVER", 1, "forced promotion"),
+        ("send node0 CLUSTER FAILOVER TAKEOVER", 0, None),
+        ("send node1 CLUSTER FAILOVER TAKEOVER; until node1 serving; kill node1; start node1", 1, None),
+    ],
+    ids=["accepted", "refused", "restarted-afterwards"],
+)
+def test_forced_promotion_waiver_needs_an_accepted_request(steps: str, node: int, waiver: str | None) -> None:
+    assert waiver_after(f"cluster 2; wait 100; {steps}", Promise.BEST_COPY, node) == waiver
+
+
+def test_a_request_of_the_cli_that_a_node_refuses_waives_nothing() -> None:
+    world = World(1)
+    perform(world, "cluster 1; wait 100")
+
+    world.cli.call("call", contact(world.nodes[0]), "CLUSTER", "FAILOVER", "FORCE")
+
+    assert world.cli.has_printed("to a replica")
+    assert not world.checker.operator_acts.has_forced(world.nodes[0])
+
+
+@pytest.mark.parametrize(
+    ("steps", "waiver"),
+    [
+        ("switch node1 no; send node0 CLUSTER FAILOVER TAKEOVER now", None),
+        ("switch node0 no", "guarantee given up"),
+        ("kill node1 node2; copy-folder node1 node2; put-back node1 node2; start node1 node2", None),
+        ("kill node1 node2; erase node1 node2 data; start node1 node2", "lost majority"),
+    ],
+    ids=["refused", "accepted", "same-files", "lost-files"],
+)
+def test_durable_waivers_need_an_accepted_request_or_lost_files(steps: str, waiver: str | None) -> None:
+    assert waiver_after(f"cluster 3:yes; wait 100; {steps}", Promise.DURABLE) == waiver
+
+
+def test_a_restart_before_the_drop_does_not_excuse_a_missing_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(f"{GUARD}.begin_safety_snapshot", lambda *_: None)
+    steps = f"servers 2; {OLD_SNAPSHOT}; stop node1; stop node0 NOSAVE; start node0 node1; wait 1500"
+
+    with pytest.raises(AssertionError, match="No silent loss: node1 has dropped the write"):
+        waived(steps)
+    assert "unfinished file" in waived(f"{steps}; kill node1; erase node1; wait 100")
+
+
+@pytest.mark.parametrize(
+    ("steps", "waiver"),
+    [
+        ("kill node0; wait 100", "interrupted migration"),
+        ("kill node2; wait 100", None),
+        ("send node1 CLUSTER SETSLOT slot0 STABLE; wait 1100; partition node0; wait 100", None),
+    ],
+    ids=["source", "other-shard", "after-the-end"],
+)
+def test_interrupted_migration_waiver_needs_a_fault_of_its_shards_at_its_time(steps: str, waiver: str | None) -> None:
+    beginning = "cluster 1 1 1; wait 1100; send node1 CLUSTER SETSLOT slot0 IMPORTING id:node0"
+
+    assert waiver_after(f"{beginning}; {steps}", Promise.NO_SILENT_LOSS, 1) == waiver
+
+
+@pytest.mark.parametrize(
+    ("command", "waiver"),
+    [
+        ("node1 CLUSTER FORGET id:node2", "reconfiguration"),
+        ("node0 CLUSTER FORGET id:node3", None),
+        ("node3 CLUSTER RESET", None),
+        ("node0 CLUSTER FORGET id:node1", "reconfiguration"),
+        ("node0 CLUSTER FORGET id:node0", None),
+    ],
+    ids=["own-replica", "other-replica", "reset-of-other-replica", "other-master", "refused"],
+)
+def test_reconfiguration_waives_recovery_only_for_the_shards_concerned(command: str, waiver: str | None) -> None:
+    assert waiver_after(f"cluster 2 2; wait 100; send {command}", Promise.RECOVERY) == waiver

@@ -15,7 +15,7 @@ this state lacks no write of the lower bound.
 
 An operator may change the files. A copied directory guarantees what it did when it was copied, unless slots have
 migrated since. A truncated file guarantees what precedes the truncation. After other edits, any value that was ever
-written is accepted.
+written is accepted. A snapshot must win if its restore is declared, or after SHUTDOWN NOSAVE.
 
 The target of an atomic slot migration must have persisted the items by the time that the source deletes them. No save
 of older data may survive FLUSHALL, and a server that counts no unsaved changes must have all acknowledged writes in its
@@ -28,6 +28,7 @@ from collections import deque
 from fnmatch import fnmatch
 from typing import Final, NamedTuple
 
+from cluster.simulation.checkers.kept_files import strings_in
 from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import State, StateHistory, Versions
@@ -41,6 +42,7 @@ from cluster.store.persistence.aof_adapter import AofState
 
 NO_GUARANTEE: Final = -1
 """The lower bound for a file whose content is not in the state history."""
+_SNAPSHOT: Final = f"{DIR}/dump.rdb"
 _SAVES: Final = ("Background saving started", "DB saved on disk")
 _FAILS_IN_LOAD: Final = "sending an error to its AOF-loading-client"
 _DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
@@ -216,6 +218,8 @@ class FileChecker(Rule):
         self._snapshots: dict[Node, SnapshotBound] = {}
         self._manifests: dict[Node, bool] = {}
         """Whether each server has had a manifest before its latest start."""
+        self._restores: dict[Node, bytes | None] = {}
+        """The snapshot that an operator wants each server to start with."""
         self._copies: dict[Node, Copy] = {}
         self._since_end: dict[Node, dict[Node, int]] = {}
         """For each server that has not completed a start since it ended, the state index of all others at that end."""
@@ -238,6 +242,7 @@ class FileChecker(Rule):
 
     def before_start(self, node: Node) -> None:
         self._manifests[node] = node.disk.read(MANIFEST) is not None
+        self._restores[node] = node.disk.read(_SNAPSHOT) if node in self.world.checker.operator_acts.must_win else None
         state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]
         edited = set(filter(_is_data, node.disk.edited))
         log.before_start(edited)
@@ -264,6 +269,10 @@ class FileChecker(Rule):
         if node.server.aof.failed_command:
             return
         loads_log = node.settings.appendonly and self._manifests[node]
+        if (wanted := self._restores[node]) and not loads_log and not node.is_durable:
+            for item in self.world.clients.items:
+                if type(value := item.value_on(node)) is bytes and value != strings_in(wanted).get(item.keys[0]):
+                    self.world.fail(f"{node} starts with {item} as {short(value)}, not with the restored snapshot")
         lower_bound = log.written if loads_log else snapshot.lower_bound_at_start()
         state_history.loaded(like=self._check_start(node, lower_bound))
         self._since_end.pop(node, None)

@@ -16,8 +16,7 @@ class Health(Rule):
     def _init_state(self) -> None:
         self.served_ms: dict[int, int] = {}
         """The last time at which a master in reach of a majority has served each slot."""
-        self.has_seen_fault = False
-        """True if any machine or link has been hindered since the world was last at rest."""
+        self._rested_ms = 0
         self.changed_ms = 0
         """The last time at which a machine has become healthy or unhealthy."""
         self._healthy: list[Node] = []
@@ -32,10 +31,10 @@ class Health(Rule):
         self._hindered_ms[node] = self.changed_ms = self.world.now_ms
 
     def ended(self, node: Node) -> None:
-        self._hindered_ms[node], self.has_seen_fault = self.world.now_ms, True
+        self._hindered_ms[node] = self.world.now_ms
 
     def at_rest(self) -> None:
-        self.has_seen_fault = False
+        self._rested_ms = self.world.now_ms
 
     def poll(self) -> None:
         world, network = self.world, self.world.network
@@ -44,11 +43,11 @@ class Health(Rule):
         healthy = [machine for machine in (*world.nodes, *world.sentinels) if not is_slow and _works(machine)]
         for machine in (*world.nodes, *world.sentinels):
             if machine not in healthy:
-                self._hindered_ms[machine], self.has_seen_fault = world.now_ms, True
+                self._hindered_ms[machine] = world.now_ms
             elif machine.server.scripting.is_busy:
-                self._busy_ms[machine], self.has_seen_fault = world.now_ms, True
+                self._busy_ms[machine] = world.now_ms
         for pair in (*network.cut, *network.rejected):
-            self._cut_ms[pair], self.has_seen_fault = world.now_ms, True
+            self._cut_ms[pair] = world.now_ms
         healthy = self._connected(healthy) if network.cut or network.rejected else healthy
         if healthy != self._healthy:
             self._healthy, self.changed_ms = healthy, world.now_ms
@@ -73,9 +72,13 @@ class Health(Rule):
 
     def was_troubled(self, node: Node, since_ms: int) -> bool:
         """Return whether a fault has hit a node or its links after a time, so lately that a failover follows."""
+        return self.fault_ms(node) > max(since_ms, self.world.now_ms - self.world.patience_ms)
+
+    def fault_ms(self, node: Node) -> int:
+        """Return the last time at which a fault has hit a node or its links, or 0 if the world has rested since."""
         cuts = (at_ms for pair, at_ms in self._cut_ms.items() if node.ip in pair)
         last_ms = max(self._hindered_ms[node], self._busy_ms[node], node.resumed_ms, *cuts)
-        return last_ms > max(since_ms, self.world.now_ms - self.world.patience_ms) and self.has_seen_fault
+        return last_ms if last_ms >= self._rested_ms else 0
 
     # -- recovery ---------------------------------------------------------------------------------------
 
@@ -86,20 +89,19 @@ class Health(Rule):
         timeouts = [max(each.down_after_ms, each.failover_timeout_ms) for each in watched]
         return max(timeouts or [node.settings.cluster_node_timeout for node in self.world.nodes if node.has_started])
 
-    def recoverable_slots(self) -> dict[int, list[Node]]:
-        """Return the slots without service for which a majority is healthy, each with the healthy nodes of its shard.
+    @property
+    def needs_full_coverage(self) -> bool:
+        return any(node.in_cluster and node.settings.cluster_require_full_coverage for node in self._healthy)
 
-        A cluster that requires full coverage serves nothing while one of its shards cannot recover.
-        """
+    def unserved_slots(self) -> dict[int, list[Node]]:
+        """Return the slots without service, each with the healthy nodes of its shard if a majority is healthy."""
         world, found = self.world, dict[int, list[Node]]()
         able = [machine for machine in self._healthy if not self._has_lost_its_place(machine)]
         for slot, (master, _) in world.checker.owners.of.items():
             if not self._note_service(slot, master):
                 copies = [node for node in world.shard_of(master) if node in able]
                 found[slot] = copies if _is_majority(able, self._voters(master)) else []
-        is_doomed = any(not any(self.is_current_copy(node, slot) for node in found[slot]) for slot in found)
-        needs_all = any(node.in_cluster and node.settings.cluster_require_full_coverage for node in self._healthy)
-        return {} if is_doomed and needs_all else found
+        return found
 
     def _has_lost_its_place(self, node: Node) -> bool:
         """Return whether a cluster node has started with an empty disk, and has no role in a shard yet."""

@@ -29,7 +29,7 @@ def has_in_file(nodes: list[Node], item: Item, entry: bytes) -> bool:
 
 def _has(content: bytes, key: bytes, entry: bytes) -> bool:
     if content.startswith((b"REDIS", b"VALKEY")):
-        return entry in _strings_in(content).get(key, b"")
+        return entry in strings_in(content).get(key, b"")
     # The value follows the key: in an AOF on a line of its own, and in a lost-writes file on the same line.
     return re.search(re.escape(key) + rb'(\r\n\$\d+\r\n|"? ).*' + re.escape(entry), content) is not None
 
@@ -44,7 +44,7 @@ class _Strings(RdbSink):
 
 
 @functools.lru_cache(16)
-def _strings_in(snapshot: bytes) -> dict[bytes, bytes]:
+def strings_in(snapshot: bytes) -> dict[bytes, bytes]:
     sink = _Strings()
     parser = RdbParser(sink)
     parser.feed(snapshot)

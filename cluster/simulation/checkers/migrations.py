@@ -17,6 +17,7 @@ from typing import Final
 
 import attrs
 
+from cluster.simulation.checkers.promises import REACH_MS
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Expiring, Item, Value, with_absence
@@ -53,6 +54,10 @@ class Migrations(Rule):
         self.grant_count = 0
         self.targets: dict[int, Node] = {}
         """The last node that has begun to import each slot, since the world was last at rest."""
+        self.interrupted: set[int] = set()
+        """The slots whose source or target shard has met a fault within a second of an import of either kind."""
+        self._imported: dict[int, tuple[int, list[Node]]] = {}
+        """The last time at which each slot was being imported, and the nodes of both shards."""
         self._arrivals: dict[str, ImportAttempt] = {}
         """The attempts whose targets still run, by name."""
         self._reopened: dict[Node, int] = {}
@@ -64,6 +69,21 @@ class Migrations(Rule):
                 self._check_export(node, job.entry)
             else:
                 self._check_import(node, job)
+        for slot in self.world.slots if node.in_cluster and node.state.importing else ():
+            if slot in node.state.importing:
+                self._note_import(slot, node)
+
+    def _note_import(self, slot: int, target: Node) -> None:
+        world, owners = self.world, self.world.checker.owners
+        masters = target, *(each[slot].node for each in (owners.of, owners.former) if slot in each)
+        self._imported[slot] = world.now_ms, [node for master in masters for node in world.shard_of(master)]
+        self.poll()
+
+    def poll(self) -> None:
+        since_ms = self.world.now_ms - REACH_MS
+        for slot, (at_ms, nodes) in self._imported.items():
+            if at_ms > since_ms and max(map(self.world.checker.health.fault_ms, nodes), default=0) > since_ms:
+                self.interrupted.add(slot)
 
     def _is_new(self, attempt: str, step: object) -> bool:
         is_new = (attempt, step) not in self._seen
@@ -85,6 +105,9 @@ class Migrations(Rule):
             self._arrivals[name] = ImportAttempt(target, _libraries_of(target), self.world.shard_of(target))
             self.targets |= {slot: target for slot in self.world.slots if job.entry.slots >> slot & 1}
         if (arrival := self._arrivals.get(name)) and arrival.target is target:
+            for slot in self.world.slots:
+                if job.entry.slots >> slot & 1:
+                    self._note_import(slot, target)
             arrival.replicas = [node for node in arrival.replicas if _works_for(node, target)]
         if job.state is imports.State.CLAIMED and self._is_new(name, target):
             for grant in self._grants_of(name).values():
@@ -94,6 +117,7 @@ class Migrations(Rule):
         return {slot: grant for slot, grant in self.grants.items() if grant.attempt == attempt}
 
     def ended(self, node: Node) -> None:
+        self.poll()
         self._arrivals = {name: arrival for name, arrival in self._arrivals.items() if arrival.target is not node}
         for arrival in self._arrivals.values():
             arrival.replicas = [other for other in arrival.replicas if other is not node]
@@ -101,6 +125,7 @@ class Migrations(Rule):
     def at_rest(self) -> None:
         self.grants.clear()
         self.targets.clear()
+        self.interrupted.clear()
         self._arrivals.clear()
         for node in self.world.present:
             if node.in_cluster and node.master not in self.world.away:

@@ -1,9 +1,12 @@
-"""Records the commands and the changes of files by which an operator accepts a loss, until the world is at rest."""
+"""Records the commands and the changes of files by which an operator accepts a loss, until the world is at rest.
+
+A command counts from the moment at which it is sent, because its effect can precede its reply. A refusal withdraws it.
+"""
 
 from __future__ import annotations
 
 import re
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.items import Item
@@ -12,62 +15,125 @@ from cluster.simulation.system.network import Endpoint
 
 RESTORE: Final = b"restore\n"
 """The content of the record of a node's files that declares a restore."""
-_FORCES: Final = re.compile(r"CLUSTER FAILOVER (FORCE|TAKEOVER)|(REPLICAOF|SLAVEOF) NO ONE|CLUSTER ADDSLOTS")
-_FORCES_ANY: Final = re.compile(r"SENTINEL FAILOVER \S+$|^FAILOVER .*FORCE")
+_FORCES: Final = "CLUSTER FAILOVER (FORCE|TAKEOVER)|(REPLICAOF|SLAVEOF) NO ONE|CLUSTER ADDSLOTS"
+_FORCES_ANY: Final = r"SENTINEL FAILOVER \S+$|^FAILOVER .*FORCE"
 """The commands that force the promotion of a node other than their receiver."""
-_GIVES_UP_DURABILITY: Final = re.compile(r"CLUSTER FAILOVER TAKEOVER|DURABLE-WRITES NO")
-_RECONFIGURES: Final = re.compile(r"CLUSTER (DELSLOTS|FLUSHSLOTS|RESET|FORGET|FAILOVER TAKEOVER)|SET DURABLE-WRITES")
+_TAKES_OVER: Final = "CLUSTER FAILOVER TAKEOVER"
+_REMOVES: Final = r"CLUSTER (DELSLOTS|FLUSHSLOTS|RESET|FORGET (?P<id>\w+))"
+_RECONFIGURES: Final = f"{_REMOVES}|{_TAKES_OVER}|SET DURABLE-WRITES"
+_ACT: Final = re.compile(f"{_RECONFIGURES}|{_FORCES}|{_FORCES_ANY}")
 _LENGTHS: Final = re.compile(rb"(?:\r\n|^)(?:[*$]\d+\r\n)*")
 _COMMAND_BYTES_MAX: Final = 512
+_DATA_FILE: Final = re.compile(rf"{DIR}/(dump\.rdb|appendonlydir/.*)")
+
+
+class Act(NamedTuple):
+    receiver: Node
+    command: str
+    subject: Node
+    """The node that the command forgets, or else its receiver."""
+    shard: list[Node]
+    """The subject's shard, and whether it had slots, at the time of the command."""
+    had_slots: bool
 
 
 class OperatorActs(Rule):
     def _init_state(self) -> None:
-        self.forced: set[Node] = set()
-        """The nodes that were told to become masters without their master's consent."""
         self.restored: set[Node] = set()
-        """The nodes whose older files an operator wants, until they acknowledge a write."""
+        """The nodes whose older files an operator wants, until they acknowledge a write or resync."""
+        self.must_win: set[Node] = set()
+        """Those whose next start may not refill: after a declared restore, or SHUTDOWN NOSAVE with a sound disk."""
         self.changed_files: set[Node] = set()
-        """The nodes that have restarted with replaced, truncated or deleted files."""
+        """The nodes that have restarted with replaced, truncated or deleted data files or nodes.conf."""
         self.erased: set[Node] = set()
         """Those of them that have had no file left."""
-        self.taken_over: set[Node] = set()
-        """The nodes that have got CLUSTER FAILOVER TAKEOVER. Both sides of a partition can have a majority then."""
-        self.gave_up_durability: set[Node] = set()
-        self.has_reconfigured = False
+        self._acts: list[Act] = []
+        self._promoted: set[Node] = set()
+        """The nodes that have restarted while they served, since the last command. No promotion explains their data."""
+        self._unanswered: dict[Endpoint, str] = {}
+        self._files: dict[Node, dict[str, bytes]] = {}
+        """The files that each process has left."""
+
+    # -- commands ---------------------------------------------------------------------------------------
 
     def requested(self, node: Node, command: str) -> None:
-        command = command.upper()
-        if _RECONFIGURES.search(command) and self.world.checker.health.served_ms:  # Not the commands of the setup.
-            self.has_reconfigured = True
-        if _FORCES.search(command):
-            self.forced.add(node)
-        if _FORCES_ANY.search(command):
-            self.forced.update(self.world.nodes)
-        if "CLUSTER FAILOVER TAKEOVER" in command:
-            self.taken_over.add(node)
-        if _GIVES_UP_DURABILITY.search(command):
-            self.gave_up_durability.add(node)
-        if "SHUTDOWN" in command and "NOSAVE" in command:
-            self.restored.add(node)
+        if (found := _ACT.search(command.upper())) and self.world.checker.health.served_ms:  # Not those of the setup.
+            record = node.state.nodes.get((found["id"] or node.node_id).lower()) if node.in_cluster else None
+            subject = (self.world.node_at(record.ip) if record and found["id"] else None) or node
+            has_slots = record is not None and record.slot_count > 0
+            self._acts.append(Act(node, command.upper(), subject, self.world.shard_of(subject), has_slots))
+            self._promoted.clear()
+
+    def request_refused(self, node: Node, command: str) -> None:
+        for act in [act for act in self._acts if (act.receiver, act.command) == (node, command.upper())][-1:]:
+            self._acts.remove(act)
 
     def on_data(self, end: Endpoint, data: bytes) -> None:
-        """Note the commands of the CLI, which is the only sender that is no server."""
-        if not isinstance(end.host, Node) and len(data) <= _COMMAND_BYTES_MAX and end.peer is not None:
-            if isinstance(end.peer.host, Node):
-                self.requested(end.peer.host, _LENGTHS.sub(b" ", data).decode("latin-1").strip())
+        """Note the commands of the CLI, which is the only sender that is no server, and the replies to single ones."""
+        if isinstance(end.host, Node):
+            if (command := self._unanswered.pop(end, "")) and data.startswith(b"-"):
+                self.request_refused(end.host, command)
+        elif len(data) <= _COMMAND_BYTES_MAX and end.peer is not None and isinstance(end.peer.host, Node):
+            self.requested(end.peer.host, command := _LENGTHS.sub(b" ", data).decode("latin-1").strip())
+            self._unanswered[end.peer] = "" if b"\r\n*" in data else command
+
+    def _matching(self, pattern: str) -> list[Act]:
+        return [act for act in self._acts if re.search(pattern, act.command)]
+
+    def has_forced(self, node: Node) -> bool:
+        """Return whether a node was told to become a master without its master's consent."""
+        is_told = self._matching(_FORCES_ANY) or any(act.receiver is node for act in self._matching(_FORCES))
+        return bool(is_told) and node not in self._promoted
+
+    @property
+    def taken_over(self) -> set[Node]:
+        """The nodes that have got CLUSTER FAILOVER TAKEOVER. Both sides of a partition can have a majority then."""
+        return {act.receiver for act in self._matching(_TAKES_OVER)}
+
+    def has_given_up_durability(self, shard: list[Node]) -> bool:
+        return any(act.receiver in shard for act in self._matching(f"{_TAKES_OVER}|DURABLE-WRITES NO"))
+
+    def has_reconfigured(self, shard: list[Node]) -> bool:
+        """Return whether a command concerns a shard. The removal of a master concerns all, because it has a vote."""
+        masters = [owner.node for owner in self.world.checker.owners.of.values()]
+        removes_master = any(act.had_slots or act.subject in masters for act in self._matching(_REMOVES))
+        return removes_master or any(set(shard) & {*act.shard} for act in self._matching(_RECONFIGURES))
+
+    # -- files ------------------------------------------------------------------------------------------
+
+    def ended(self, node: Node) -> None:
+        self._files[node] = node.disk.files(DIR)
+        self.must_win.discard(node)
+        if node.has_started and (shutdown := node.server.stopping.options) is not None and shutdown.save is False:
+            self.restored.add(node)
+            if node.process.exit_code == 0 and node.master is node and not node.bad_disk_ms:
+                self.must_win.add(node)
+
+    def lost_power(self, node: Node) -> None:
+        self._files[node] = node.disk.files(DIR)
 
     def before_start(self, node: Node) -> None:
-        edited = [path for path in node.disk.edited if path.startswith(DIR)] if node.incarnation else []
-        if edited:
+        checker, left = self.world.checker, self._files.pop(node, None)
+        changed = [path for path in node.disk.edited if left is not None and node.disk.read(path) != left.get(path)]
+        if (data := list(filter(_DATA_FILE.fullmatch, changed))) or NODES_CONF in changed:
             self.changed_files.add(node)
             if not node.disk.files(DIR):
                 self.erased.add(node)
-        if data := [path for path in edited if not path.startswith(NODES_CONF)]:  # To delete files asks for nothing.
-            (self.restored.add if any(map(node.disk.read, data)) else self.restored.discard)(node)
+        if data:  # To delete all of them asks for nothing.
+            is_restored = any(map(_DATA_FILE.fullmatch, node.disk.files(DIR)))
+            (self.restored.add if is_restored else self.restored.discard)(node)
+        if changed:
+            self.must_win.discard(node)
         if node.disk.read(node.record_path) == RESTORE:
             self.restored.add(node)
-        elif not any(owner.node is node for owner in self.world.checker.owners.of.values()):
+            self.must_win.add(node)
+        elif not any(owner.node is node for owner in checker.owners.of.values()):
+            self.restored.discard(node)
+        if checker.promises.served[node]:
+            self._promoted.add(node)
+
+    def after_iteration(self, node: Node) -> None:
+        if node in self.restored and node.replication.state.link_up:
             self.restored.discard(node)
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
@@ -75,7 +141,6 @@ class OperatorActs(Rule):
             self.restored.discard(node)
 
     def at_rest(self) -> None:
-        self.has_reconfigured = False
-        changes = self.restored, self.changed_files, self.erased
-        for nodes in (self.forced, self.taken_over, self.gave_up_durability, *changes):
+        self._acts = [act for act in self._matching(_FORCES) if act.receiver in self.world.away]
+        for nodes in (self.restored, self.changed_files, self.erased):
             nodes.intersection_update(self.world.away)

@@ -103,7 +103,7 @@ class Owners(Rule):
         has_left = slot not in theirs.slots and (is_new or not theirs.is_master)
         # A takeover's initiator has not heard of the epochs of its lost peers.
         is_lost = owner in self.world.away and checker.roles.are_of_one_shard(node, owner)
-        replaces_lost = is_lost and node in checker.operator_acts.forced
+        replaces_lost = is_lost and checker.operator_acts.has_forced(node)
         # The target of a key-by-key migration has the keys, whatever its epoch is.
         ends_import = is_new and self.importers.get(slot) is node
         return is_greater or has_left or replaces_lost or ends_import

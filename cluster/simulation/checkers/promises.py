@@ -58,10 +58,16 @@ class Breach(NamedTuple):
     """The node that begins to serve, that drops a write, or that is a healthy copy and does not take over."""
     holder: Node
     """The node that has the write which ``node`` lacks. Only the first promise has a second node."""
+    at_ms: int
 
     @property
     def shard(self) -> list[Node]:
         return self.checker.world.shard_of(self.node)
+
+    @property
+    def waiver(self) -> str | None:
+        """The name of the first row of WAIVERS that covers this breach."""
+        return next((name for name, row in WAIVERS.items() if self.promise in row.promises and row.applies(self)), None)
 
 
 class Waiver(NamedTuple):
@@ -89,23 +95,18 @@ def _is_interrupted_migration(case: Breach) -> bool:
     checker = case.checker
     is_target = checker.migrations.targets.get(case.slot) in case.shard
     is_unfinished = is_target and not checker.owners.is_in_shard(case.slot, case.node)
-    return checker.health.has_seen_fault and (is_unfinished or case.slot in checker.owners.importers)
+    return case.slot in checker.migrations.interrupted and (is_unfinished or case.slot in checker.owners.importers)
 
 
 def _has_lost_most_disks(case: Breach) -> bool:
     return 2 * len(case.checker.operator_acts.changed_files.intersection(case.shard)) > len(case.shard)
 
 
-def _cannot_write_file(case: Breach) -> bool:
-    node, dropped_ms = case.node, case.checker.world.now_ms - FILE_MS
-    return node.has_bad_disk or max(node.bad_disk_ms, node.ended_ms) >= dropped_ms - REACH_MS
-
-
 WAIVERS: Final = {
     "forced promotion": Waiver(
         Promise.BEST_COPY,
         "A promotion that an operator forces does not wait for the node with the most data.",
-        lambda case: case.node in case.checker.operator_acts.forced,
+        lambda case: case.checker.operator_acts.has_forced(case.node),
     ),
     "restore": Waiver(
         Promise.BEST_COPY,
@@ -144,12 +145,12 @@ WAIVERS: Final = {
     "unfinished file": Waiver(
         Promise.NO_SILENT_LOSS,
         "The file is missing if the disk fails, or the node ends, before it is complete.",
-        _cannot_write_file,
+        lambda case: case.node.has_bad_disk or case.node.ended_ms >= case.at_ms,
     ),
     "guarantee given up": Waiver(
         Promise.DURABLE,
         "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`.",
-        lambda case: case.checker.operator_acts.gave_up_durability.intersection(case.shard),
+        lambda case: case.checker.operator_acts.has_given_up_durability(case.shard),
     ),
     "lost majority": Waiver(
         Promise.DURABLE,
@@ -163,9 +164,9 @@ WAIVERS: Final = {
     ),
     "reconfiguration": Waiver(
         Promise.RECOVERY,
-        "An outage can need an operator after one has removed slots or nodes, taken a shard over, or switched "
-        "`durable-writes`.",
-        lambda case: case.checker.operator_acts.has_reconfigured,
+        "A shard can need an operator after one has removed a master or its slots, or has removed a node of this "
+        "shard, taken it over, or switched its `durable-writes`.",
+        lambda case: case.checker.operator_acts.has_reconfigured(case.shard),
     ),
 }
 
@@ -173,10 +174,9 @@ WAIVERS: Final = {
 class Drop(NamedTuple):
     """Acknowledged writes that a process has dropped, and that no file is known to have."""
 
-    node: Node
+    case: Breach
     item: Item
     entries: list[bytes]
-    at_ms: int
 
 
 class Promises(Rule):
@@ -191,22 +191,22 @@ class Promises(Rule):
         """The acknowledged entries."""
         self._kept: dict[Item, list[bytes]] = defaultdict(list)
         """Those of them that the rightful master has had whenever it served."""
-        self._served: dict[Node, list[int]] = defaultdict(list)
+        self.served: dict[Node, list[int]] = defaultdict(list)
+        """The slots that each process has served when it was last inspected."""
         self._values: dict[Node, dict[Item, Value]] = {}
         self._shards: dict[Node, object] = {}
         """The shard whose data each node has. A replica that follows another one has joined it only after its sync."""
         self._drops: list[Drop] = []
 
-    def _waiver_of(self, promise: Promise, slot: int, node: Node, holder: Node) -> str | None:
-        case = Breach(self.world.checker, promise, slot, node, holder)
-        return next((name for name, row in WAIVERS.items() if promise in row.promises and row.applies(case)), None)
+    def case(self, promise: Promise, slot: int, node: Node, holder: Node | None = None) -> Breach:
+        return Breach(self.world.checker, promise, slot, node, holder or node, self.world.now_ms)
 
-    def _breach(self, promise: Promise, slot: int, node: Node, text: str, holder: Node | None = None) -> None:
-        title = str(promise.name).replace("_", " ").capitalize()
-        if (waiver := self._waiver_of(promise, slot, node, holder or node)) is None:
-            self.world.fail(f"{title}: {node} {text}")
+    def _breach(self, case: Breach, text: str) -> None:
+        title = str(case.promise.name).replace("_", " ").capitalize()
+        if (waiver := case.waiver) is None:
+            self.world.fail(f"{title}: {case.node} {text}")
         self.waived[waiver] += 1
-        self.world.trace("checker", f"{title} is waived ({waiver}): {node} {text}")
+        self.world.trace("checker", f"{title} is waived ({waiver}): {case.node} {text}")
 
     # -- what clients have written ----------------------------------------------------------------------
 
@@ -223,7 +223,7 @@ class Promises(Rule):
 
     def before_start(self, node: Node) -> None:
         self.restarted.add(node)
-        self._served.pop(node, None)
+        self.served.pop(node, None)
         self._values.pop(node, None)
 
     def after_iteration(self, node: Node) -> None:
@@ -241,7 +241,7 @@ class Promises(Rule):
     def note_service(self, node: Node) -> None:
         """Check the slots that a node has begun to serve."""
         served = [slot for slot in self.world.slots if node.accepts(slot)] if node.is_master else []
-        before, self._served[node] = self._served[node], served
+        before, self.served[node] = self.served[node], served
         for item in self.world.clients.items if served != before else ():
             if item.slot in served and item.slot not in before:
                 others = [other for other in self.world.nodes if other.is_ready and self._kept[item]]
@@ -255,7 +255,7 @@ class Promises(Rule):
     def _check_durable(self, node: Node, item: Item) -> None:
         version = self.world.checker.replies.committed_version(item)
         if not any(item.has_had(value, version) for value in with_absence([item.value_on(node)])):
-            self._breach(Promise.DURABLE, item.slot, node, f"serves without a committed write of {item}")
+            self._breach(self.case(Promise.DURABLE, item.slot, node), f"serves without a committed write of {item}")
 
     def _check_best_copy(self, node: Node, item: Item, values: dict[Node, Value]) -> None:
         """Compare a master's value of an item with those of other nodes."""
@@ -263,7 +263,7 @@ class Promises(Rule):
         for holder in self._within_reach(node, item.slot) if lacking else ():
             if held := _held(lacking, values.get(holder)):
                 text = f"serves without the write {held[0].decode()} of {item}, which {holder} holds"
-                self._breach(Promise.BEST_COPY, item.slot, node, text, holder)
+                self._breach(self.case(Promise.BEST_COPY, item.slot, node, holder), text)
 
     def _within_reach(self, node: Node, slot: int) -> list[Node]:
         """Return the nodes that no fault separates from a node, of its shard and of the slot's former master."""
@@ -276,10 +276,10 @@ class Promises(Rule):
 
     def demands_all_writes(self, slot: int, former: Node, successor: Node) -> bool:
         """Return whether a new master must have all that the former one holds. That includes deletions."""
-        if slot in self._served[successor]:
+        if slot in self.served[successor]:
             return False  # Both have served, so each has its own branch of the history.
         is_near = former in self._within_reach(successor, slot)
-        return is_near and self._waiver_of(Promise.BEST_COPY, slot, successor, former) is None
+        return is_near and not self.case(Promise.BEST_COPY, slot, successor, former).waiver
 
     # -- 2. No silent loss ------------------------------------------------------------------------------
 
@@ -294,26 +294,24 @@ class Promises(Rule):
                 self._check_best_copy(master, item, {node: value})  # It serves its replicas before its clients.
             dropped = _lacking(_held(self._entries[item], value), now)
             if entries := _lacking(dropped, checker.files[master].values.get(item)):
-                self._drops.append(Drop(node, item, entries, self.world.now_ms))
+                self._drops.append(Drop(self.case(Promise.NO_SILENT_LOSS, item.slot, node), item, entries))
         self._check_drops()
 
     def _check_drops(self) -> None:
         drops, self._drops = self._drops, []
-        for node, item, entries, at_ms in drops:
+        for case, item, entries in drops:
             for other in self.world.nodes:
                 if other.is_ready and not other.is_loading:
                     entries = _lacking(entries, item.value_on(other))
             if not (entries := [each for each in entries if not has_in_file(self.world.nodes, item, each)]):
                 continue
-            is_waived = self._waiver_of(Promise.NO_SILENT_LOSS, item.slot, node, node)
-            if self.world.now_ms - at_ms < FILE_MS and not is_waived:
-                self._drops.append(Drop(node, item, entries, at_ms))
+            if self.world.now_ms - case.at_ms < FILE_MS and not case.waiver:
+                self._drops.append(Drop(case, item, entries))
             else:
-                text = f"has dropped the write {entries[0].decode()} of {item}, and no file keeps it"
-                self._breach(Promise.NO_SILENT_LOSS, item.slot, node, text)
+                self._breach(case, f"has dropped the write {entries[0].decode()} of {item}, and no file keeps it")
 
     def why_not_converged(self) -> str:
-        return f"{self._drops[0].node} has not saved the writes that it has dropped" if self._drops else ""
+        return f"{self._drops[0].case.node} has not saved the writes that it has dropped" if self._drops else ""
 
     # -- 4. Recovery ------------------------------------------------------------------------------------
 
@@ -324,19 +322,19 @@ class Promises(Rule):
     def check_recovery(self) -> None:
         """Note the outages that must end by themselves, and fail if one has lasted for the stated time."""
         world, health = self.world, self.world.checker.health
-        before, self.outages = self.outages, {}
-        for slot, copies in health.recoverable_slots().items():
-            since_ms = before.get(slot, world.now_ms)
-            if (copy := self._first_unwaived(slot, copies)) is not None:
-                self.outages[slot] = since_ms
-                has_restart = any(node.started_ms >= health.served_ms.get(slot, 0) for node in world.shard_of(copy))
-                limit_ms = RECOVERY_MS + RECOVERY_TIMEOUTS * health.timeout_ms + RESTART_MS * has_restart
-                if world.now_ms - max(since_ms, health.changed_ms) > limit_ms:
-                    text = f"and a majority are healthy, but nobody has served slot {slot} for {limit_ms} ms"
-                    self._breach(Promise.RECOVERY, slot, copy, text)
-
-    def _first_unwaived(self, slot: int, copies: list[Node]) -> Node | None:
-        return next((copy for copy in copies if not self._waiver_of(Promise.RECOVERY, slot, copy, copy)), None)
+        cases: dict[int, Breach | None] = {}
+        for slot, copies in health.unserved_slots().items():
+            of_copies = (self.case(Promise.RECOVERY, slot, copy) for copy in copies)
+            cases[slot] = next((case for case in of_copies if not case.waiver), None)
+        if health.needs_full_coverage and None in cases.values():
+            cases.clear()  # Such a cluster serves nothing while one of its shards cannot recover.
+        self.outages = {slot: self.outages.get(slot, world.now_ms) for slot, case in cases.items() if case}
+        for case in filter(None, cases.values()):
+            has_restart = any(node.started_ms >= health.served_ms.get(case.slot, 0) for node in case.shard)
+            limit_ms = RECOVERY_MS + RECOVERY_TIMEOUTS * health.timeout_ms + RESTART_MS * has_restart
+            if world.now_ms - max(self.outages[case.slot], health.changed_ms) > limit_ms:
+                text = f"and a majority are healthy, but nobody has served slot {case.slot} for {limit_ms} ms"
+                self._breach(case, text)
 
 
 def _held(entries: Iterable[bytes], value: Value) -> list[bytes]:

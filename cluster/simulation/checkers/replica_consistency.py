@@ -22,6 +22,7 @@ class ReplicaConsistency(Rule):
     def _init_state(self) -> None:
         self._first: dict[tuple[str, int], tuple[Node, State]] = {}
         self._positions: dict[Node, tuple[str, int] | None] = {}
+        self._sent_ms: dict[Item, int] = {}
         self._repaired_errors: dict[Node, int] = {}
         """The number of commands that faults had let fail in each process before its last full sync."""
 
@@ -50,6 +51,9 @@ class ReplicaConsistency(Rule):
                 self.world.fail(f"{first} and {node} have different functions at the offset {position[1]}")
         self._positions[node] = position
 
+    def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
+        self._sent_ms[item] = sent_ms
+
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         if isinstance(reply, int) and node.claims(item.slot) and (value := item.value_on(node)) is not None:
             servers = dict.fromkeys([*self.world.servers, *self._positions])  # Also one that has just left the cluster.
@@ -58,8 +62,11 @@ class ReplicaConsistency(Rule):
                 self.world.fail(f"WAIT on {node} counts {reply} replicas, but only {holders} have the write of {item}")
 
     def _has_got(self, replica: Node, item: Item, value: Value) -> bool:
-        """Return whether a replica has had a value. It can lose it while its acknowledgement is under way."""
-        return any(state.values.get(item) == value for state in reversed(self.world.checker.files[replica].states))
+        """Return whether a replica has had a value since its write. It can lose it before WAIT returns."""
+        for state in reversed(self.world.checker.files[replica].states):
+            if state.values.get(item) == value or state.at_ms < self._sent_ms[item]:
+                return state.values.get(item) == value
+        return False
 
     def at_rest(self) -> None:
         self._positions.clear()  # A server may have changed its data without replicating that.

@@ -61,6 +61,9 @@ class Rule:
     def requested(self, node: Node, command: str) -> None:
         """Called with each command that an operator sends from a node's own machine."""
 
+    def request_refused(self, node: Node, command: str) -> None:
+        """Called if the reply to such a command is an error."""
+
     # -- clients ----------------------------------------------------------------------------------------
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:

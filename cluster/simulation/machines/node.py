@@ -197,13 +197,17 @@ class Node(Host):
         port = port or self.settings.port
         idle = self._idle[port] = [connection for connection in self._idle.get(port, ()) if connection.is_open]
         connection = idle.pop() if idle else Connection(self, port)
+        commands = [" ".join(word for word in words if isinstance(word, str)) for words in requests]
 
         def answered(replies: list[Reply]) -> None:
             self._idle[port].append(connection)
+            for command, reply in zip(commands, replies, strict=True):
+                if isinstance(reply, Exception) and not isinstance(reply, ConnectionError):
+                    self.world.checker.request_refused(self, command)
             on_replies(replies)
 
-        for words in requests:
-            self.world.checker.requested(self, " ".join(word for word in words if isinstance(word, str)))
+        for command in commands:
+            self.world.checker.requested(self, command)
         connection.send(requests, answered)
 
     def command(self, *words: Word, wait_ms: int = 0) -> Any:
