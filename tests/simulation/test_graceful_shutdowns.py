@@ -9,6 +9,7 @@ from cluster.base.settings import SavePoint
 from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.node import PORT, Node
+from cluster.simulation.script import perform
 from cluster.simulation.world import World
 from tests.support.simulated_clusters import given_cluster
 
@@ -93,3 +94,15 @@ def test_no_save_point_follows_a_shutdown_in_the_same_round_of_the_cron() -> Non
 
     assert server.exit_requested.is_set()
     assert not [line for line in node.log if "Background saving started" in line]
+
+
+def test_shutdown_waits_for_a_lagging_replica_that_crash_detection_would_disconnect() -> None:
+    """A master disconnects its replicas once after a Sentinel with ``crash-timeout`` has connected."""
+    world = World(1)
+    perform(world, "servers 2; clients log; wait 1100; hold-back node0 stream 1500; burst 100; wait 100")
+    master, replica = world.nodes
+    master.replication.state.has_watchful_sentinel = True
+
+    perform(world, "stop node0")
+
+    assert replica.replication.state.master_repl_offset == master.replication.state.master_repl_offset

@@ -82,8 +82,11 @@ class FeedCron:
             self._feed.drop(replica, f"Disconnecting timedout replica (full sync): {replica.name}")
 
     def _lacks_promise(self, replica: Replica) -> bool:
-        """Return whether a replica would get the promise of whole_stream.py now, and can resume without a snapshot."""
-        can_resume = replica.has_acknowledged and not replica.session.unsent
+        """Return whether a replica would get the promise of whole_stream.py now, and can resume without a snapshot.
+
+        It keeps its link while writes are paused, because a shutdown or a failover may be waiting for it.
+        """
+        can_resume = replica.has_acknowledged and not replica.session.unsent and not self._server_view.writes_paused()
         announced = replica.announced
         return can_resume and announced.is_direct and not announced.has_promise and self._feed.proves_whole_stream()
 
