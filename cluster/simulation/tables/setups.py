@@ -50,6 +50,7 @@ FILES: Final = {
 DEFAULT_FILES: Final = "rare-snapshots"
 
 OPTIONS: Final = {
+    "default-failovers": Setup("set failover-behavior default", weight=0),
     "small-backlog": Setup("set repl-backlog-size 16kb"),
     "small-encodings": Setup(
         "set list-max-listpack-size 1; set stream-node-max-entries 2; set hash-max-listpack-entries 1;"
@@ -80,7 +81,6 @@ OPTIONS: Final = {
         "set cluster-node-timeout 3000; set cluster-silence-timeout 500", needs="votes", weight=0.5
     ),
     "no-crash-timeout": Setup("set cluster-crash-timeout 0|-1|-1", needs="cluster", weight=0.6),
-    "default-failovers": Setup("set failover-behavior default", weight=0),
     # Durable shards and cluster-members refuse this value.
     "redis-failovers": Setup(
         "set failover-behavior redis", needs="cluster|sentinels !durable !listed !default-failovers"
