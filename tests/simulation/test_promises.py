@@ -44,7 +44,21 @@ def test_the_manual_has_the_sentence_of_each_waiver_and_no_other_exception() -> 
     ]
 
 
-@pytest.mark.parametrize("name", ["promises", "operator_acts", "health", "kept_files", "owners", "replies"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "promises",
+        "operator_acts",
+        "health",
+        "kept_files",
+        "owners",
+        "replies",
+        "roles",
+        "files",
+        "state_history",
+        "migrations",
+    ],
+)
 def test_the_judges_of_losses_read_no_log(name: str) -> None:
     assert not re.findall(r"on_log|\.log\b|has_logged", (Path(checkers.__file__).parent / f"{name}.py").read_text())
 
@@ -248,7 +262,7 @@ def test_a_request_of_the_cli_that_a_node_refuses_waives_nothing() -> None:
     world.cli.call("call", contact(world.nodes[0]), "CLUSTER", "FAILOVER", "FORCE")
 
     assert world.cli.has_printed("to a replica")
-    assert not world.checker.operator_acts.has_forced(world.nodes[0])
+    assert not world.checker.operator_acts.forced_ms(world.nodes[0])
 
 
 @pytest.mark.parametrize(

@@ -12,15 +12,15 @@ may restart, and ``syncs`` verifies that the data is on disk. After a power fail
 and ``owners`` opens the loss window ``restart`` with the loaded value. ``replies`` accepts that value in the next
 reply, which closes the window. ``promises`` fails if a healthy replica has version 3 and the master serves without it.
 
-The rules read the nodes' memory, disks, messages and logs, but decide from their own records. A contract in
-.importlinter keeps them from importing the code with which a node decides whose data wins.
+The promises and all their inputs read only the nodes' memory and disks. The rules of the protocols also read messages
+and logs. A contract in .importlinter keeps all from importing the code with which a node decides whose data wins.
 
 - Acknowledged writes: ``promises``, with ``operator_acts``, ``health`` and ``kept_files``; ``replies``, ``owners``.
 - Persistence: ``state_history``, ``files``, ``syncs``, ``exits``.
 - Replication: ``replica_consistency``, ``streams``.
 - Failover: ``failures``, ``elections``, ``fast_failovers``, ``service``, ``sentinels``.
 - Topology: ``slot_tables``, ``migrations``, ``records``, ``members``.
-- Durable shards: ``durable``, ``majorities``, ``recovered_state``, ``takeovers``.
+- Durable shards: ``durable``, ``majorities``.
 - Functions, users and search: ``libraries``, ``sharing``, ``indexes``.
 - Support for the rules: ``roles``, ``reachability``, ``texts``.
 """

@@ -1,7 +1,6 @@
 """Checks Raft's election safety in durable shards.
 
-- A term has one master. Once a successor is elected, the old master answers no new request. A master gives up a slot in
-  which it has keys only through a migration.
+- A term has one master. Once a successor is elected, the old master answers no new request.
 - A member votes once per term, persists the vote before sending it, and requests no votes from other shards.
 - A member acknowledges nothing from a term older than its own, and only data that is synced in its append-only file.
 """
@@ -16,7 +15,7 @@ from cluster.extensions.durability.shard import MODULE_ID
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Message, MessageType, Module
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.clients.items import Item, Value, with_absence
+from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.machines.node import NODES_CONF, Node
 from cluster.simulation.system.files import OpenFile
 from cluster.simulation.system.network import Endpoint
@@ -37,8 +36,6 @@ class DurableElections(Rule):
         """The master of each term, and the time of its election."""
         self._votes: dict[tuple[Term, str], str] = {}
         """The id for which the node with each id has voted."""
-        self._slots: dict[Term, list[int]] = {}
-        """The slots in use that the master of each term had in its last event-loop iteration."""
 
     def before_start(self, node: Node) -> None:
         """Forget the past terms if an operator has replaced a nodes.conf, and with it the record of a vote."""
@@ -53,22 +50,6 @@ class DurableElections(Rule):
             term = Term(node.shard.shard_config.shard_id, node.shard.term)
             if self._masters.setdefault(term, (node, self.world.now_ms))[0] is not node:
                 self.world.fail(f"{node} is the second master of term {term.number}")
-            before, self._slots[term] = self._slots.get(term, []), list(filter(node.claims, self.world.slots))
-            for slot in before:
-                if slot not in self._slots[term]:
-                    self._check_lost_slot(node, slot)
-
-    def _check_lost_slot(self, master: Node, slot: int) -> None:
-        items = [item for item in self.world.clients.items if item.slot == slot]
-        has_had_items = any(None not in with_absence(self.world.checker.replies.possible(item)) for item in items)
-        has_keys = has_had_items or master.engine.context.local_node.keys_in_slot(slot) > 0
-        is_deleted_by_command = master.state.owners[slot] is None
-        is_moved = master.migrations.engine.ledger.slots_in() >> slot & 1
-        # A takeover's initiator gives way until it has a replica.
-        config = master.shard.shard_config
-        has_missed_a_move = config.parents and len(config.members) == 1 and not config.removed and config.mode != "no"
-        if has_keys and not (is_deleted_by_command or is_moved or has_missed_a_move):
-            self.world.fail(f"{master} has given up slot {slot}, of which it has the keys")
 
     def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         if node.leads:

@@ -22,7 +22,6 @@ from cluster.gossip.nodes import Link
 from cluster.gossip.nodes import Node as Peer
 from cluster.gossip.wire.codec import decode
 from cluster.gossip.wire.messages import Header, Message, MessageFlags, MessageType
-from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE, PARTIAL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import NODES_CONF, Node
@@ -59,8 +58,6 @@ class Elections(Rule):
         self._votes: dict[Node, set[tuple[str, int]]] = defaultdict(set)
         """The ids and epochs of each machine's votes, since it has had its present nodes.conf."""
         self._sent_epochs: dict[Node, int] = {}
-        self._data_shards: dict[Node, object] = {}
-        """The shard (roles.py) whose data each process has, or None while it has dropped them. Missing: not known."""
         self._current_ms: dict[Node, int] = defaultdict(int)
         """The last time at which each server was a master, or had the link to its master."""
         self._written_ms: dict[object, int] = {}
@@ -69,7 +66,6 @@ class Elections(Rule):
         """Whether each candidate relied on a cluster-wide shutdown in its latest election. A promotion erases that."""
 
     def before_start(self, node: Node) -> None:
-        self._data_shards.pop(node, None)
         if NODES_CONF in node.disk.edited:
             self._votes.pop(node, None)
 
@@ -90,8 +86,6 @@ class Elections(Rule):
         ctx.handlers[MessageType.FAILOVER_AUTH_REQUEST] = on_request
 
     def after_iteration(self, node: Node) -> None:
-        if node.is_master:
-            self._data_shards[node] = self.world.checker.roles[node].shard
         if node.is_master or node.replication.state.link_up:
             self._current_ms[node] = self.world.now_ms
 
@@ -100,11 +94,7 @@ class Elections(Rule):
         self._written_ms[shard] = max(sent_ms, self._written_ms.get(shard, 0))
 
     def on_log(self, node: Node, text: str) -> None:
-        if text.startswith(DROPS_DATA):
-            self._data_shards[node] = None
-        elif text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
-            self._data_shards[node] = self.world.checker.roles[node].shard
-        elif text.startswith(_LINK_LOST):
+        if text.startswith(_LINK_LOST):
             # A suspended replica may read the master's last data and lose the link in its first iteration afterwards.
             self._current_ms[node] = self.world.now_ms
         elif text.startswith(_MANUAL_FAILOVERS):
@@ -113,10 +103,6 @@ class Elections(Rule):
             self._check_candidate(node, int(found[1]))
         elif text.startswith("Failover election won"):
             self._check_winner(node, node.state.election.epoch)
-
-    def _lacks_data(self, node: Node) -> bool:
-        shard = self.world.checker.roles[node].shard
-        return self._data_shards.get(node, shard) is not shard
 
     # -- packets ----------------------------------------------------------------------------------------
 
@@ -146,7 +132,12 @@ class Elections(Rule):
 
     def _check_manual_failover(self, node: Node) -> None:
         master = node.state.myself.master
-        if self._lacks_data(node) and master is not None and not master.is_fail and not node.is_durable:
+        if (
+            self.world.checker.roles[node].lacks_data
+            and master is not None
+            and not master.is_fail
+            and not node.is_durable
+        ):
             self.world.fail(f"{node} accepts the command to replace its master, but lacks the data of its shard")
 
     def _check_candidate(self, node: Node, epoch: int) -> None:
@@ -184,7 +175,7 @@ class Elections(Rule):
             self.world.checker.fast_failovers.check_winner(node)
             if node.saves_nothing and not node.key_count and not node.settings.cluster_replica_validity_factor:
                 return
-            if self._lacks_data(node):
+            if self.world.checker.roles[node].lacks_data:
                 fail(f"{node} is elected without the data of its shard")
             self._check_age(node)
 

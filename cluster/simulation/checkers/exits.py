@@ -23,6 +23,10 @@ _HOLE: Final = re.compile(r"The append only file (?P<name>\S+) is damaged: .*got
 class Exits(Rule):
     """Checks process exits. Like a service manager, it restarts a process that had a valid reason to exit."""
 
+    def on_log(self, node: Node, text: str) -> None:
+        if "sending an error to its AOF-loading-client" in text and node.settings.databases == 1:
+            node.expected_errors += 1  # The operator has configured fewer databases than the file uses.
+
     def ended(self, node: Node) -> None:
         if node.process.exit_code in (0, -signal.SIGKILL):
             return

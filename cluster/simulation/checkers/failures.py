@@ -29,13 +29,11 @@ class FailureQuorum(Rule):
         """The nodes that have ever done so."""
         self._masters: set[Node] = set()
         """The nodes that have ever been masters. A report still counts after its sender has become a replica."""
-        self._known_ids: dict[Node, set[str]] = defaultdict(set)
-        """The ids in each node's table after its last iteration."""
 
     def after_iteration(self, node: Node) -> None:
         if node not in self._masters and node.is_master:
             self._masters.add(node)
-        if node.in_cluster and node.state.nodes.keys() != self._known_ids[node]:
+        if node.in_cluster and self._reporters:
             self._note_adopted_suspicions(node)
 
     def _note_adopted_suspicions(self, node: Node) -> None:
@@ -43,11 +41,9 @@ class FailureQuorum(Rule):
 
         For example, A forgets C, and C crashes. After the ban, A learns of C again from B, which suspects it.
         """
-        records = node.state.nodes
-        for node_id in records.keys() - self._known_ids[node]:
-            if records[node_id].is_suspected and self._reporters[node_id]:
-                self._reporters[node_id].add(node)
-        self._known_ids[node] = set(records)
+        for node_id, reporters in self._reporters.items():
+            if reporters and (record := node.state.nodes.get(node_id)) is not None and record.is_suspected:
+                reporters.add(node)
 
     def on_log(self, node: Node, text: str) -> None:
         if found := _PFAIL.match(text) or _FAIL_RECEIVED.match(text):
@@ -78,8 +74,6 @@ class CrashDetection(Rule):
         """The time at which each node's process has ended, as far as its peers can know."""
         self._without_proxy_ms: dict[Node, int] = {}
         """The last time at which each node was seen without its proxy."""
-        self._cut_ms: dict[tuple[str, str], int] = {}
-        """The last time at which packets from one address to another were dropped."""
 
     def _peers_know_of_start(self, node: Node) -> bool:
         """Return whether the node's latest process has run long enough for all peers to connect to it."""
@@ -94,7 +88,6 @@ class CrashDetection(Rule):
         for node in self.world.nodes:
             if node.has_lost_proxy:
                 self._without_proxy_ms[node] = self.world.now_ms
-        self._cut_ms.update(dict.fromkeys(self.world.network.cut, self.world.now_ms))
 
     def on_log(self, node: Node, text: str) -> None:
         if (found := _PFAIL.match(text)) and (reason := found["early_reason"]):
@@ -123,7 +116,7 @@ class CrashDetection(Rule):
         if self._has_lacked_proxy(suspect) or self._has_lacked_proxy(reporter):
             return True
         has_closed = suspect in self._gone_since_ms or not self._without_proxy_ms.keys().isdisjoint((reporter, suspect))
-        cut_ms = max(self._cut_ms.get(pair, 0) for pair in ((reporter.ip, suspect.ip), (suspect.ip, reporter.ip)))
+        cut_ms = self.world.checker.health.cut_ms(reporter, suspect)
         return has_closed and cut_ms > max(self.world.now_ms - UNANSWERED_MS, 0)
 
     def _has_closed_link_to_replica(self, master: Node) -> bool:

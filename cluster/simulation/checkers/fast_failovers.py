@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.simulation.checkers.roles import FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 from cluster.store.persistence.aof_adapter import AofState
@@ -44,6 +43,10 @@ class FastFailovers(Rule):
         else:
             self._unlinked.setdefault(node, self.world.now_ms)
 
+    def synced(self, node: Node, is_full: bool) -> None:
+        if is_full:  # The link can come up and end within this iteration.
+            self._unlinked[node] = self._snapshots_ms.pop(node, 0)
+
     def ended(self, node: Node) -> None:
         self._unlinked.setdefault(node, self.world.now_ms)
         self._ended_without_aof[node] = node.has_started and node.server.aof.state is not AofState.ON
@@ -61,8 +64,6 @@ class FastFailovers(Rule):
             self.world.fail(f"{node} replaces {node.master} where Redis would not, despite failover-behavior redis")
         if text.startswith(_FULL_SYNC_BEGINS):
             self._snapshots_ms[node] = self.world.now_ms
-        elif text.startswith(FULL_SYNC_DONE):  # The link can come up and end within this iteration.
-            self._unlinked[node] = self._snapshots_ms.pop(node, 0)
         elif text.endswith(_HANDOVER_AT_SHUTDOWN) and not node.is_durable:
             self._check_files(node, _persistence_rank(node.master))
             shutdown = node.master.server.stopping.options

@@ -2,8 +2,8 @@
 
 A lower bound is the index in the server's state history of the oldest acceptable state. There are three:
 
-- ``written`` rises with a reply, or after an event-loop iteration whose writes are in the AOF.
-- ``synced`` rises with a reported fsync, a reply under ``appendfsync always``, WAITAOF, or a graceful shutdown.
+- ``written`` rises after an event-loop iteration whose writes are in the AOF. syncs.py ties the replies to that file.
+- ``synced`` rises with a reported fsync, or a graceful shutdown.
 - ``snapshot`` rises with a saved or received snapshot, FLUSHALL with save points, or a shutdown that saves.
 
 A power failure lowers ``written`` to ``synced``, and a hole left by a failed fsync (syncs.py) stops ``synced`` from
@@ -18,7 +18,7 @@ migrated since. A truncated file guarantees what precedes the truncation. After 
 written is accepted. A snapshot must win if its restore is declared, or after SHUTDOWN NOSAVE.
 
 The target of an atomic slot migration must have persisted the items by the time that the source deletes them. No save
-of older data may survive FLUSHALL, and a server that counts no unsaved changes must have all acknowledged writes in its
+of older data may survive FLUSHALL, and a server that counts no unsaved changes must have all its writes in its
 snapshot.
 """
 
@@ -29,13 +29,11 @@ from fnmatch import fnmatch
 from typing import Final, NamedTuple
 
 from cluster.simulation.checkers.kept_files import strings_in
-from cluster.simulation.checkers.roles import DROPS_DATA, FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import State, StateHistory, Versions
-from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, promises_syncs, syncs_each_write
+from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, promises_syncs
 from cluster.simulation.checkers.texts import short
-from cluster.simulation.clients.connection import Reply
-from cluster.simulation.clients.items import Item, with_absence
+from cluster.simulation.clients.items import with_absence
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.disk import Inode
 from cluster.store.persistence.aof_adapter import AofState
@@ -43,10 +41,6 @@ from cluster.store.persistence.aof_adapter import AofState
 NO_GUARANTEE: Final = -1
 """The lower bound for a file whose content is not in the state history."""
 _SNAPSHOT: Final = f"{DIR}/dump.rdb"
-_SAVES: Final = ("Background saving started", "DB saved on disk")
-_FAILS_IN_LOAD: Final = "sending an error to its AOF-loading-client"
-_DROPS_SNAPSHOT: Final = "the data has changed, and saving is off."
-"""A cache sets its cluster-wide shutdown snapshot aside, so that a later restart does not load stale data."""
 
 
 class Copy(NamedTuple):
@@ -77,8 +71,6 @@ class LogBounds:
         """The written states, as pairs of a file position and an index into the state history."""
         self._ends: list[tuple[str, int, int]] = []
         """The last AOF file and its size, for each state that the latest process has written."""
-        self._syncing_ms = 0
-        """The last time at which a sync was seen running. With ``everysec``, writes wait for its end."""
 
     def promise(self, index: int, *, is_synced: bool) -> None:
         self.written = max(self.written, index)
@@ -89,8 +81,6 @@ class LogBounds:
         """Note what the server has written and synced, between two iterations."""
         aof, index, unsynced = self._node.server.aof, self._state_history.last_index, self._unsynced
         has_written_all = aof.state is AofState.ON and not aof.buffer_bytes
-        if aof.sync_in_progress:
-            self._syncing_ms = self._node.world.now_ms
         if aof.state is not AofState.ON:
             unsynced.clear()
         elif has_written_all and index > (unsynced[-1][1] if unsynced else self.synced):
@@ -101,17 +91,6 @@ class LogBounds:
                 self._ends.append((path, len(self._node.disk.find(path).data), index))
         while unsynced and aof.has_synced(unsynced[0][0]):
             self.promise(unsynced.popleft()[1], is_synced=True)
-
-    def acknowledged(self, index: int, sent_ms: int) -> None:
-        """Note the reply to a write. A durable shard also replies when only other members have the write on disk."""
-        node, aof = self._node, self._node.server.aof
-        if aof.state is not AofState.ON:
-            return
-        if syncs_each_write(node):
-            if aof.last_write_ok or not node.is_durable:
-                self.promise(index, is_synced=True)
-        elif aof.last_write_ok and not aof.sync_in_progress and self._syncing_ms < sent_ms:
-            self.promise(index, is_synced=False)
 
     def before_start(self, edited: set[str]) -> None:
         """Reduce the lower bounds for files that an operator has edited, for example by truncating the last one."""
@@ -135,41 +114,47 @@ class SnapshotBound:
     def __init__(self, node: Node, state_history: StateHistory) -> None:
         self._node, self._state_history = node, state_history
         self.index = 0
-        self.last_write = NO_GUARANTEE
-        """The state index of the latest write that this process has acknowledged."""
         self._begun: dict[int, int] = {}
         """The state index of each snapshot of this process, by snapshot number."""
         self._received: set[Inode] = set()
         """The files that have arrived from a master since the last complete load of one."""
         self._loads_file = False
-        self._saving: tuple[object, int] = None, 0
-        """The last child that was seen, and the index of the state that it saves."""
+        self._child: object = None
+        self._forked = 0
+        """The last child that was seen, and the index of the state at the last fork."""
 
     def promise(self, index: int) -> None:
         self.index = max(self.index, index)
 
-    def sample(self) -> None:
-        """Note the saves that have begun or succeeded."""
+    def has_new_save(self) -> bool:
+        return self._node.server.saving.saver.files_begun not in self._begun
+
+    def sample(self, *, is_fork: bool = False) -> None:
+        """Note the saves that have begun or succeeded. The server counts a background save only after its fork."""
         saver = self._node.server.saving.saver
-        self._begun.setdefault(saver.files_begun, self._state_history.last_index)
-        if saver.child is not self._saving[0]:
-            self._saving = saver.child, self._state_history.last_index
+        is_in_child = self._node.server.saving.disk_snapshot_is_running() and saver.child is not self._child
+        self._begun.setdefault(saver.files_begun, self._forked if is_in_child else self._state_history.last_index)
+        self._child = saver.child
+        if is_fork:
+            self._forked = self._state_history.last_index
         if saver.file_on_disk:
             self.promise(self._begun.get(saver.file_on_disk, NO_GUARANTEE))
             self._begun[saver.file_on_disk] = NO_GUARANTEE  # The server may remove the file later.
 
     def check_changes(self) -> None:
         """Fail if no save point would save a write that the snapshot lacks."""
-        node = self._node
-        if self.index < self.last_write and node.server.saving.saver.file_on_disk and not node.server.keyspace.dirty:
-            node.world.fail(f"{node} counts no change since its last snapshot, which lacks an acknowledged write")
+        node, history = self._node, self._state_history
+        if self.index != NO_GUARANTEE and node.server.saving.saver.file_on_disk and not node.server.keyspace.dirty:
+            for item in node.world.clients.items if self.index != history.last_index else ():
+                saved = [history.states[self.index].values.get(item)]  # As in Redis, an expiry counts as no change.
+                saved += node.world.checker.replies.as_seen(saved, node, node.world.now_ms)
+                if history.values.get(item) not in saved and node.claims(item.slot):
+                    node.world.fail(f"{node} counts no change since its last snapshot, which lacks a write of {item}")
 
     def check_flush(self) -> None:
         """Fail if a running save would put flushed items in place of the empty snapshot."""
-        node, (child, index) = self._node, self._saving
-        if node.server.saving.disk_snapshot_is_running() and node.server.saving.saver.child is child:
-            if self._state_history.states[index].values:
-                node.world.fail(f"{node} answers FLUSHALL, but continues to save the flushed keys")
+        if self._node.server.saving.disk_snapshot_is_running() and self._state_history.states[self._forked].values:
+            self._node.world.fail(f"{self._node} answers FLUSHALL, but continues to save the flushed keys")
 
     def check_items(self, versions: Versions) -> None:
         """Fail unless the last snapshot of the running process has these versions, or later ones."""
@@ -192,12 +177,11 @@ class SnapshotBound:
             self.index = NO_GUARANTEE if is_temporary else self._state_history.last_index
 
     def lower_bound_at_start(self) -> int:
-        """Return the lower bound.
-
-        A snapshot that was received but not loaded has none: its state is not in the history.
-        """
-        is_masters = self._node.disk.find(DIR).names.get(self._node.settings.dbfilename) in self._received
-        return NO_GUARANTEE if is_masters else self.index
+        """Return the lower bound. There is none for a snapshot that was not loaded, or that a cache has set aside."""
+        disk = self._node.disk
+        file = disk.inode_at(f"{DIR}/{self._node.settings.dbfilename}")
+        is_set_aside = file is None and disk.inode_at(f"{_SNAPSHOT}.outdated")
+        return NO_GUARANTEE if file in self._received or is_set_aside else self.index
 
     def ended(self, *, is_graceful: bool) -> None:
         node, stopping = self._node, self._node.server.stopping
@@ -206,7 +190,6 @@ class SnapshotBound:
             if saves and (stopping.has_saved or not node.has_bad_disk):
                 self.promise(self._state_history.last_index)
         self._begun.clear()
-        self.last_write = NO_GUARANTEE
 
 
 class FileChecker(Rule):
@@ -223,8 +206,6 @@ class FileChecker(Rule):
         self._copies: dict[Node, Copy] = {}
         self._since_end: dict[Node, dict[Node, int]] = {}
         """For each server that has not completed a start since it ended, the state index of all others at that end."""
-        self._confirmable: dict[Item, int | None] = {}
-        """The state index of each item's latest acknowledged write."""
 
     def __getitem__(self, node: Node) -> StateHistory:
         if node not in self._state_histories:
@@ -243,11 +224,12 @@ class FileChecker(Rule):
     def before_start(self, node: Node) -> None:
         self._manifests[node] = node.disk.read(MANIFEST) is not None
         self._restores[node] = node.disk.read(_SNAPSHOT) if node in self.world.checker.operator_acts.must_win else None
-        state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]
+        self[node].is_refilled = False
+        log, snapshot = self._logs[node], self._snapshots[node]
         edited = set(filter(_is_data, node.disk.edited))
         log.before_start(edited)
         if edited:
-            state_history.is_edited, snapshot.index = True, NO_GUARANTEE
+            snapshot.index = NO_GUARANTEE
             if (copy := self._copies.get(node)) is not None and self._keeps_its_promise(copy, node):
                 log.written = log.synced = copy.written
                 snapshot.index = copy.snapshot
@@ -265,7 +247,6 @@ class FileChecker(Rule):
     def started(self, node: Node) -> None:
         state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]
         node.disk.edited.clear()
-        state_history.is_refilled = False
         if node.server.aof.failed_command:
             return
         loads_log = node.settings.appendonly and self._manifests[node]
@@ -324,36 +305,20 @@ class FileChecker(Rule):
                 snapshot.check_changes()
                 self._logs[node].sample()
 
-    def on_log(self, node: Node, text: str) -> None:
-        state_history, snapshot = self[node], self._snapshots[node]
-        if text.startswith(DROPS_DATA):
-            snapshot.sample_transfer()
-            state_history.is_replacing = True
-        elif text == FULL_SYNC_DONE:
-            state_history.loaded(like=state_history.states[-1])
-            state_history.is_edited = False
-            snapshot.full_sync_loaded()
-        elif text.startswith(_SAVES) and self.shows_data(node):
-            state_history.read_memory()
-            snapshot.sample()
-        elif text.endswith(_DROPS_SNAPSHOT):
-            snapshot.index = NO_GUARANTEE
-        elif _FAILS_IN_LOAD in text and node.settings.databases == 1:
-            node.expected_errors += 1  # The operator has configured fewer databases than the file uses.
+    def before_call(self, node: Node, is_fork: bool) -> None:
+        """Note the state that a save writes, because further commands can run in the same iteration."""
+        if (is_fork or self._snapshots[node].has_new_save()) and self.shows_data(node):
+            self[node].read_memory()
+            self._snapshots[node].sample(is_fork=is_fork)
 
-    def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
-        state_history = self[node]
-        state_history.is_edited = False
-        index = state_history.index_of_write(item, sent_ms) if node.is_master and self.shows_data(node) else None
-        self._confirmable[item] = index
-        if index is not None:
-            self._logs[node].acknowledged(index, sent_ms)
-            if not state_history.has_expired_at(item, index):  # As in Redis, DEL of an expired key counts as no change.
-                self._snapshots[node].last_write = max(index, self._snapshots[node].last_write)
+    def dropped_data(self, node: Node) -> None:
+        self._snapshots[node].sample_transfer()
+        self[node].is_replacing = True
 
-    def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
-        if isinstance(reply, list) and reply[0] == 1 and (index := self._confirmable[item]) is not None:
-            self._logs[node].promise(index, is_synced=True)
+    def synced(self, node: Node, is_full: bool) -> None:
+        if is_full:
+            self[node].loaded(like=self[node].states[-1])
+            self._snapshots[node].full_sync_loaded()
 
     def flushed(self, node: Node) -> None:
         """Called at the OK to FLUSHALL. With save points, the server has saved the empty data set."""

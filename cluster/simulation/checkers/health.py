@@ -67,8 +67,11 @@ class Health(Rule):
     def has_reached(self, holder: Node, node: Node, since_ms: int) -> bool:
         """Return whether no fault has hindered ``holder``, or its links with ``node``, from a time on."""
         self.poll()
-        times = self._cut_ms[holder.ip, node.ip], self._cut_ms[node.ip, holder.ip], holder.resumed_ms, node.resumed_ms
-        return max(self._hindered_ms[holder], *times) < since_ms
+        return max(self._hindered_ms[holder], self.cut_ms(holder, node), holder.resumed_ms, node.resumed_ms) < since_ms
+
+    def cut_ms(self, one: Node, other: Node) -> int:
+        """Return the last time at which packets between two nodes did not pass."""
+        return max(self._cut_ms[one.ip, other.ip], self._cut_ms[other.ip, one.ip])
 
     def was_troubled(self, node: Node, since_ms: int) -> bool:
         """Return whether a fault has hit a node or its links after a time, so lately that a failover follows."""

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.checkers.state_history import Versions, has_later_write
+from cluster.simulation.checkers.state_history import Versions
 from cluster.simulation.clients.connection import Connection, Reply
 from cluster.simulation.clients.items import Expiring, Value
 from cluster.simulation.machines.node import NODES_CONF, PORT, Node
@@ -77,7 +77,8 @@ class Indexes(Rule):
             if len(node.state.nodes) == 1 < len(self.world.nodes):  # CLUSTER RESET drops the indexes of this node.
                 self._keepers.discard(node)
         elif self.world.checker.files.shows_data(node) and (lost := self._settled.difference(_indexes_of(node))):
-            if has_later_write(node, self._counts):
+            items = self.world.clients.items
+            if any(item.value_on(node) not in item.history[: self._counts.get(item, 1)] for item in items):
                 self.world.fail(f"{node} has lost the index {min(lost)}, although it has later writes")
             if node.is_master:  # Its replicas will sync from it.
                 self._settled -= lost

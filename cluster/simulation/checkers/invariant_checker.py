@@ -23,7 +23,6 @@ from cluster.simulation.checkers.owners import Owners
 from cluster.simulation.checkers.promises import Promises
 from cluster.simulation.checkers.reachability import Reachability
 from cluster.simulation.checkers.records import Records
-from cluster.simulation.checkers.recovered_state import RecoveredState
 from cluster.simulation.checkers.replica_consistency import ReplicaConsistency
 from cluster.simulation.checkers.replies import Replies
 from cluster.simulation.checkers.roles import Roles
@@ -34,7 +33,6 @@ from cluster.simulation.checkers.sharing import Sharing
 from cluster.simulation.checkers.slot_tables import SlotTables
 from cluster.simulation.checkers.streams import Streams
 from cluster.simulation.checkers.syncs import Syncs
-from cluster.simulation.checkers.takeovers import Takeovers
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World
@@ -60,7 +58,6 @@ class InvariantChecker(Rule):
         self.replica_consistency = ReplicaConsistency(world)
         self.streams = Streams(world)
         self.syncs = Syncs(world)
-        self.recovered_state = RecoveredState(world)
         self.exits = Exits(world)
         self.reach = Reachability(world)
         self.service = Service(world)
@@ -72,7 +69,6 @@ class InvariantChecker(Rule):
         self.records = Records(world)
         self.durable = DurableElections(world)
         self.majorities = Majorities(world)
-        self.takeovers = Takeovers(world)
         self.sentinels: SentinelElections = SentinelElections(world)
         self.migrations = Migrations(world)
         self.members = Members(world)

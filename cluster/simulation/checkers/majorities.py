@@ -6,8 +6,6 @@ It also checks that the shard is in the requested mode once any node has answere
 
 from __future__ import annotations
 
-from collections import defaultdict
-
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Expiring, Item, Value
@@ -15,23 +13,13 @@ from cluster.simulation.machines.node import Node
 
 
 class Majorities(Rule):
-    """The values that each member has had, and the modes that operators have been promised."""
-
     def _init_state(self) -> None:
-        self._had: dict[tuple[Node, Item], list[Value]] = defaultdict(list)
-        """A member may have lost a value since the commit, so its present data is not enough."""
         self._promises: dict[Node, str] = {}
         """The nodes that have accepted a mode since the world last converged."""
         self._pending_changes: list[tuple[Node, str]] = []
         """The requests without a reply: the node, and the mode."""
 
     # -- replies ----------------------------------------------------------------------------------------
-
-    def after_iteration(self, node: Node) -> None:
-        if node.is_durable:
-            for item, value in self.world.checker.files[node].values.items():
-                if not (had := self._had[node, item]) or value is not had[-1]:
-                    had.append(value)
 
     def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         shard_config, position = node.shard.shard_config, node.shard.position
@@ -50,7 +38,8 @@ class Majorities(Rule):
         present = item.value_on(member)
         if type(present) is Expiring and present.unix_ms < unix_ms and None in values:
             return True
-        return any(value in values for value in (present, *reversed(self._had[member, item])))
+        states = reversed(self.world.checker.files[member].states)  # It may have lost the value since the commit.
+        return present in values or any(state.values[item] in values for state in states if item in state.values)
 
     # -- mode changes -----------------------------------------------------------------------------------
 

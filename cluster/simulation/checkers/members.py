@@ -1,8 +1,6 @@
 """Checks clusters that bootstrap from ``cluster-members``.
 
 - Masters that started with overlapping member lists never serve in different clusters.
-- An empty node takes slots only if no other node of its shard has keys, because that node would resync from it and lose
-  them.
 - After convergence, every listed node is a member and knows the current address of all others, and nodes that lost
   their disks are forgotten.
 """
@@ -10,13 +8,10 @@
 from __future__ import annotations
 
 import itertools
-from typing import Final
 
 from cluster.extensions.bootstrap.node_info import Stage
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.machines.node import NODES_CONF, Node
-
-_TAKES_SLOTS: Final = "has lost its disk, and no replica has its data"
+from cluster.simulation.machines.node import Node
 
 
 class Members(Rule):
@@ -24,15 +19,6 @@ class Members(Rule):
         self._lists: dict[Node, frozenset[object]] = {}
         self._ids: dict[str, Node] = {}
         """All ids that these machines have had."""
-        self.lost_disks: set[Node] = set()
-        """The nodes that have started with an erased nodes.conf, and have not been part of a world at rest since."""
-
-    def before_start(self, node: Node) -> None:
-        if NODES_CONF in node.disk.edited and node.disk.read(NODES_CONF) is None:
-            self.lost_disks.add(node)
-
-    def at_rest(self) -> None:
-        self.lost_disks.difference_update(self.world.present)
 
     def started(self, node: Node) -> None:
         self._lists.pop(node, None)
@@ -44,12 +30,6 @@ class Members(Rule):
         for one, other in itertools.combinations(serving, 2):
             if self._lists[one] & self._lists[other] and one.state.nodes.keys().isdisjoint(other.state.nodes):
                 self.world.fail(f"{one} and {other} serve in different clusters")
-
-    def on_log(self, node: Node, text: str) -> None:
-        if _TAKES_SLOTS in text:
-            for other in self.world.shard_of(node):
-                if other.has_started and other.key_count and other.disk.read(NODES_CONF):
-                    self.world.fail(f"{node} takes slots without their keys, although {other} has keys")
 
     def why_not_converged(self) -> str:
         return next(filter(None, (self._problem_of(node) for node in self.world.present if node in self._lists)), "")

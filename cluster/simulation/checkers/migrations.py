@@ -12,21 +12,16 @@ with a replica's data.
 
 from __future__ import annotations
 
-import re
-from typing import Final
-
 import attrs
 
 from cluster.simulation.checkers.promises import REACH_MS
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Expiring, Item, Value, with_absence
-from cluster.simulation.machines.node import Node
+from cluster.simulation.machines.node import NODES_CONF, Node
 from cluster.slots import exports, imports
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import FLUSHED
-
-_OPENS_SLOT: Final = re.compile(r"I have keys for slot (\d+), but")
 
 
 @attrs.define
@@ -60,7 +55,7 @@ class Migrations(Rule):
         """The last time at which each slot was being imported, and the nodes of both shards."""
         self._arrivals: dict[str, ImportAttempt] = {}
         """The attempts whose targets still run, by name."""
-        self._reopened: dict[Node, int] = {}
+        self._configs: dict[Node, bytes] = {}
         self._seen: set[tuple[str, object]] = set()
 
     def after_iteration(self, node: Node) -> None:
@@ -127,11 +122,6 @@ class Migrations(Rule):
         self.targets.clear()
         self.interrupted.clear()
         self._arrivals.clear()
-        for node in self.world.present:
-            if node.in_cluster and node.master not in self.world.away:
-                for item in self.world.clients.items:
-                    if item.value_on(node) is not None and item.value_on(node.master) is None:
-                        self.world.fail(f"{node} keeps {item}, which its master has deleted")
 
     # -- the grant --------------------------------------------------------------------------------------
 
@@ -203,19 +193,17 @@ class Migrations(Rule):
 
     # -- starts -----------------------------------------------------------------------------------------
 
-    def on_log(self, node: Node, text: str) -> None:
-        if node.is_starting and (found := _OPENS_SLOT.match(text)):
-            state, ledger = node.server.cluster, node.migrations.engine.ledger
-            assert state is not None
-            of_atomic_migrations = ledger.slots_in() | state.migrations.departed & ~ledger.departed
-            if of_atomic_migrations >> int(found[1]) & 1:
-                self._reopened[node] = int(found[1])
+    def before_start(self, node: Node) -> None:
+        self._configs[node] = node.disk.read(NODES_CONF) or b""
 
     def started(self, node: Node) -> None:
-        slot, checker = self._reopened.pop(node, None), self.world.checker
-        is_restored = checker.files[node].is_edited or node in checker.operator_acts.restored
-        if slot is not None and not (is_restored or checker.files[node].is_refilled):
-            self.world.fail(f"{node} treats the atomic migration of slot {slot} as a key-by-key one")
+        checker, acts = self.world.checker, self.world.checker.operator_acts
+        if node.in_cluster and not (node in acts.changed_files | acts.restored or checker.files[node].is_refilled):
+            ledger = node.migrations.engine.ledger
+            of_atomic_migrations = ledger.slots_in() | node.state.migrations.departed & ~ledger.departed
+            for slot in node.state.importing:
+                if of_atomic_migrations >> slot & 1 and b"[%d-<-" % slot not in self._configs[node]:
+                    self.world.fail(f"{node} treats the atomic migration of slot {slot} as a key-by-key one")
 
 
 def _works_for(replica: Node, master: Node) -> bool:

@@ -35,6 +35,7 @@ class Act(NamedTuple):
     shard: list[Node]
     """The subject's shard, and whether it had slots, at the time of the command."""
     had_slots: bool
+    at_ms: int
 
 
 class OperatorActs(Rule):
@@ -46,7 +47,7 @@ class OperatorActs(Rule):
         self.changed_files: set[Node] = set()
         """The nodes that have restarted with replaced, truncated or deleted data files or nodes.conf."""
         self.erased: set[Node] = set()
-        """Those of them that have had no file left."""
+        """The nodes that have restarted after all their files were deleted."""
         self._acts: list[Act] = []
         self._promoted: set[Node] = set()
         """The nodes that have restarted while they served, since the last command. No promotion explains their data."""
@@ -61,7 +62,9 @@ class OperatorActs(Rule):
             record = node.state.nodes.get((found["id"] or node.node_id).lower()) if node.in_cluster else None
             subject = (self.world.node_at(record.ip) if record and found["id"] else None) or node
             has_slots = record is not None and record.slot_count > 0
-            self._acts.append(Act(node, command.upper(), subject, self.world.shard_of(subject), has_slots))
+            self._acts.append(
+                Act(node, command.upper(), subject, self.world.shard_of(subject), has_slots, self.world.now_ms)
+            )
             self._promoted.clear()
 
     def request_refused(self, node: Node, command: str) -> None:
@@ -80,10 +83,10 @@ class OperatorActs(Rule):
     def _matching(self, pattern: str) -> list[Act]:
         return [act for act in self._acts if re.search(pattern, act.command)]
 
-    def has_forced(self, node: Node) -> bool:
-        """Return whether a node was told to become a master without its master's consent."""
-        is_told = self._matching(_FORCES_ANY) or any(act.receiver is node for act in self._matching(_FORCES))
-        return bool(is_told) and node not in self._promoted
+    def forced_ms(self, node: Node) -> int:
+        """Return when a node was first told to become a master without its master's consent, or 0."""
+        acts = self._matching(_FORCES_ANY) or [act for act in self._matching(_FORCES) if act.receiver is node]
+        return acts[0].at_ms if acts and node not in self._promoted else 0
 
     @property
     def taken_over(self) -> set[Node]:
@@ -114,11 +117,12 @@ class OperatorActs(Rule):
 
     def before_start(self, node: Node) -> None:
         checker, left = self.world.checker, self._files.pop(node, None)
-        changed = [path for path in node.disk.edited if left is not None and node.disk.read(path) != left.get(path)]
+        edited = [path for path in node.disk.edited if path.startswith(DIR)]
+        changed = [path for path in edited if left is not None and node.disk.read(path) != left.get(path)]
+        if changed and not node.disk.files(DIR):
+            self.erased.add(node)
         if (data := list(filter(_DATA_FILE.fullmatch, changed))) or NODES_CONF in changed:
             self.changed_files.add(node)
-            if not node.disk.files(DIR):
-                self.erased.add(node)
         if data:  # To delete all of them asks for nothing.
             is_restored = any(map(_DATA_FILE.fullmatch, node.disk.files(DIR)))
             (self.restored.add if is_restored else self.restored.discard)(node)

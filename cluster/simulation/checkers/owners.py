@@ -82,7 +82,7 @@ class Owners(Rule):
         self._claims[node] = Claim(version, slots, rank, node.is_master)
         for slot in self.world.slots:
             owner = self.of[slot].node if slot in self.of else None
-            has_forgotten = slot not in slots and self.world.checker.files[node].is_edited
+            has_forgotten = slot not in slots and node in self.world.checker.operator_acts.changed_files
             if owner is node and (not node.is_master or has_forgotten):
                 self._pass_to_rival(slot)
             elif slot in slots and owner is not node:
@@ -103,7 +103,7 @@ class Owners(Rule):
         has_left = slot not in theirs.slots and (is_new or not theirs.is_master)
         # A takeover's initiator has not heard of the epochs of its lost peers.
         is_lost = owner in self.world.away and checker.roles.are_of_one_shard(node, owner)
-        replaces_lost = is_lost and checker.operator_acts.has_forced(node)
+        replaces_lost = is_lost and checker.operator_acts.forced_ms(node) > 0
         # The target of a key-by-key migration has the keys, whatever its epoch is.
         ends_import = is_new and self.importers.get(slot) is node
         return is_greater or has_left or replaces_lost or ends_import
@@ -135,7 +135,6 @@ class Owners(Rule):
                 checker.replies.end_guarantee(item)
         if window:
             self._open(window, successor, self._items_in(slot))
-        checker.roles[successor].has_complete_data = True  # A master's data set is what it has.
 
     def _inherit_imports(self, successor: Node) -> None:
         """Treat a new master as the successor for imported keys too, although its shard does not own their slot."""

@@ -78,6 +78,12 @@ class Waiver(NamedTuple):
     applies: Callable[[Breach], object]
 
 
+def _is_forced(case: Breach) -> bool:
+    forced_ms, nodes = case.checker.operator_acts.forced_ms(case.node), (case.node, case.holder)
+    must_ask = all(node.is_durable and node.shard.shard_config.mode == "yes" for node in nodes)
+    return forced_ms > 0 and not (must_ask and case.checker.health.has_reached(case.holder, case.node, forced_ms))
+
+
 def _is_unknown_replica(case: Breach) -> bool:
     node, checker = case.node, case.checker
     is_unknown = case.holder.master is not node or node in checker.operator_acts.erased
@@ -105,8 +111,9 @@ def _has_lost_most_disks(case: Breach) -> bool:
 WAIVERS: Final = {
     "forced promotion": Waiver(
         Promise.BEST_COPY,
-        "A promotion that an operator forces does not wait for the node with the most data.",
-        lambda case: case.checker.operator_acts.has_forced(case.node),
+        "A promotion that an operator forces does not wait for the node with the most data. With "
+        "`durable-writes yes` it does, if that node stays within reach.",
+        _is_forced,
     ),
     "restore": Waiver(
         Promise.BEST_COPY,
@@ -227,8 +234,8 @@ class Promises(Rule):
         self._values.pop(node, None)
 
     def after_iteration(self, node: Node) -> None:
-        if node.is_master or node.replication.state.link_up:
-            self._shards[node] = self.world.checker.roles[node].shard
+        if shard := self.world.checker.roles[node].data_shard:
+            self._shards[node] = shard
         self.note_service(node)
         if self.world.checker.files.shows_data(node):
             values = self.world.checker.files[node].values

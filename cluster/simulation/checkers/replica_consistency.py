@@ -6,7 +6,6 @@ convergence, no master has items in another shard's slot, unless that slot was m
 
 from __future__ import annotations
 
-from cluster.simulation.checkers.roles import FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import State
 from cluster.simulation.checkers.texts import short
@@ -23,19 +22,12 @@ class ReplicaConsistency(Rule):
         self._first: dict[tuple[str, int], tuple[Node, State]] = {}
         self._positions: dict[Node, tuple[str, int] | None] = {}
         self._sent_ms: dict[Item, int] = {}
-        self._repaired_errors: dict[Node, int] = {}
-        """The number of commands that faults had let fail in each process before its last full sync."""
-
-    def started(self, node: Node) -> None:
-        self._repaired_errors[node] = 0
-
-    def on_log(self, node: Node, text: str) -> None:
-        if text == FULL_SYNC_DONE:
-            self._repaired_errors[node] = node.expected_errors
 
     def after_iteration(self, node: Node) -> None:
         state_history = self.world.checker.files[node]
-        lacks_a_command = node.expected_errors > self._repaired_errors.get(node, 0)
+        lacks_a_command = node.expected_errors and (
+            node.replication.state.failed_command or node.server.aof.failed_command
+        )
         if not node.process.loop.is_idle or node.is_loading or state_history.is_replacing or lacks_a_command:
             return
         if (position := replication_position(node)) is not None and position != self._positions.get(node):
@@ -64,8 +56,10 @@ class ReplicaConsistency(Rule):
     def _has_got(self, replica: Node, item: Item, value: Value) -> bool:
         """Return whether a replica has had a value since its write. It can lose it before WAIT returns."""
         for state in reversed(self.world.checker.files[replica].states):
-            if state.values.get(item) == value or state.at_ms < self._sent_ms[item]:
-                return state.values.get(item) == value
+            if state.values.get(item) == value:
+                return True
+            if state.at_ms < self._sent_ms[item]:
+                break
         return False
 
     def at_rest(self) -> None:
@@ -74,8 +68,9 @@ class ReplicaConsistency(Rule):
             if node.is_ready:
                 self.after_iteration(node)
         for node in self.world.present:
-            if node.in_cluster and node.state.myself.slot_count:
-                for item in self.world.clients.items:
-                    is_foreign = not node.claims(item.slot) and item.slot not in node.state.importing
-                    if is_foreign and item.value_on(node) is not None:
-                        self.world.fail(f"{node} keeps {item}, whose slot belongs to another shard")
+            master = node.master
+            for item in self.world.clients.items if node.in_cluster and master not in self.world.away else ():
+                is_own = master.claims(item.slot) or item.slot in master.state.importing
+                is_foreign = master.state.myself.slot_count and not is_own
+                if item.value_on(node) is not None and (is_foreign or item.value_on(master) is None):
+                    self.world.fail(f"{node} keeps {item}, which its master has deleted or another shard owns")

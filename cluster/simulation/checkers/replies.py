@@ -93,9 +93,9 @@ class Replies(Rule):
         """Check the value that a master has returned to the item's client."""
         self.world.checker.promises.note_service(node)  # It may have begun to serve in the present iteration.
         branch = self._branch(item, node)
-        if value not in self._as_seen(branch.values, node, sent_ms):
+        if value not in self.as_seen(branch.values, node, sent_ms):
             window = branch.window
-            if window is None or value not in self._as_seen([window.value], node, sent_ms):
+            if window is None or value not in self.as_seen([window.value], node, sent_ms):
                 older = f", or after {window.name!r} {short(window.value)}" if window else ""
                 self.world.fail(
                     f"{node} shows {item} as {short(value)}, but it must be in {short(branch.values)}{older}"
@@ -115,7 +115,7 @@ class Replies(Rule):
             branch.values, self._records[item].committed = [value], item.history.index(value)
         self._report_commit(item, node, value, sent_ms)
 
-    def _as_seen(self, values: Iterable[Value], node: Node, sent_ms: int) -> list[Value]:
+    def as_seen(self, values: Iterable[Value], node: Node, sent_ms: int) -> list[Value]:
         """Return what a request can find of values that may expire, or that ``maxmemory`` may evict."""
         unix_ms = node.unix_ns() // 1_000_000
         earliest_ms = unix_ms - 2 * (self.world.now_ms - sent_ms)  # The node's clock may have run fast meanwhile.
@@ -187,7 +187,7 @@ class Replies(Rule):
         self.world.checker.acknowledged(item, node, attempt.sent_ms)
 
     def _may_have_vanished(self, attempt: Attempt) -> bool:
-        return attempt.before is not None and None in self._as_seen([attempt.before], attempt.node, attempt.sent_ms)
+        return attempt.before is not None and None in self.as_seen([attempt.before], attempt.node, attempt.sent_ms)
 
     # -- operators --------------------------------------------------------------------------------------
 

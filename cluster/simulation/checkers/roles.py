@@ -1,40 +1,36 @@
-"""The facts about each server's role that the other rules need. They come from its log and from its link."""
+"""Tracks the shard of each server, and whose data it has. It reads the server's memory, and reports its syncs."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import Final
 
 import attrs
 
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
 
-DROPS_DATA: Final = ("MASTER <-> REPLICA sync: Flushing old data", "MASTER <-> REPLICA sync: Swapping active DB")
-FULL_SYNC_DONE: Final = "MASTER <-> REPLICA sync: Finished with success"
-PARTIAL_SYNC_DONE: Final = "Successful partial resynchronization with master"
-_BALANCES_ZONES: Final = "Cluster members: taking over from"
-_MIGRATES: Final = "Migrating to orphaned master"
-
 
 @attrs.define(eq=False)
 class Role:
     shard: object = attrs.field(factory=object)
     """A token that a replica takes over from its master."""
-    has_complete_data: bool = True
-    """False for a replica that has started without keys or has dropped them, until its next synchronisation."""
-    synced_with: tuple[Node, int] | None = None
-    """The last master with which this process has been in sync, and that master's start count."""
+    data_shard: object = None
+    """The shard that this process has last been master of, or in sync with. None before that, and in a full sync."""
+    master_host: str | None = None
+    data_sets: int = 0
+    synced_data_sets: int = 0
+    links: int = 0
+    """The process has dropped so many data sets, so many of them before its last sync, and has had so many syncs."""
+
+    @property
+    def lacks_data(self) -> bool:
+        """True if the process has dropped its data, or has that of another shard."""
+        return self.data_shard is not self.shard and bool(self.data_shard or self.data_sets)
 
 
 class Roles(Rule):
     def _init_state(self) -> None:
         self._roles: dict[Node, Role] = defaultdict(Role)
-        self.migrated_ms: dict[Node, int] = {}
-        """The time at which each replica has last migrated to an orphaned master."""
-        self.balanced_ms: dict[Node, int] = {}
-        """The time at which each replica has last begun a failover to balance the zones."""
-        self._master_hosts: dict[Node, str | None] = {}
 
     def __getitem__(self, node: Node) -> Role:
         return self._roles[node]
@@ -45,27 +41,33 @@ class Roles(Rule):
     def started(self, node: Node) -> None:
         # An empty node with cluster-members rejoins the shard of the node that it replaces.
         knows_no_peers = node.in_cluster and len(node.state.nodes) == 1 and not node.settings.cluster_members
-        self._roles[node] = Role(object() if knows_no_peers else self[node].shard, node.is_master or node.key_count > 0)
-        self._master_hosts.pop(node, None)
+        self._roles[node] = Role(object() if knows_no_peers else self[node].shard)
+
+    def before_call(self, node: Node, is_fork: bool) -> None:
+        if not node.has_started:
+            return
+        role, state = self._roles[node], node.replication.state
+        if role.data_sets != state.data_set_number:
+            role.data_sets, role.data_shard = state.data_set_number, None
+            self.world.checker.dropped_data(node)
+        if role.links != state.link_number:
+            is_full = role.synced_data_sets != role.data_sets
+            role.links, role.synced_data_sets = state.link_number, role.data_sets
+            role.shard = role.data_shard = self[node.master].shard
+            self.world.checker.synced(node, is_full)
 
     def after_iteration(self, node: Node) -> None:
-        host = node.replication.state.master_host
-        if host != self._master_hosts.get(node):
-            self._master_hosts[node] = host
+        role, host = self[node], node.replication.state.master_host
+        self.before_call(node, is_fork=False)
+        if host != role.master_host:
+            role.master_host = host
             if node.master is not node and not _has_outdated_address(node):
-                self[node].shard = self[node.master].shard
+                role.shard = self[node.master].shard
+        if node.is_master:
+            role.data_shard, role.synced_data_sets = role.shard, role.data_sets
 
-    def on_log(self, node: Node, text: str) -> None:
-        role = self[node]
-        if text.startswith(DROPS_DATA):
-            role.has_complete_data = False
-        elif text.startswith((FULL_SYNC_DONE, PARTIAL_SYNC_DONE)):
-            role.has_complete_data, role.synced_with = True, (node.master, node.master.incarnation)
-            role.shard = self[node.master].shard
-        elif text.startswith(_BALANCES_ZONES):
-            self.balanced_ms[node] = self.world.now_ms
-        elif text.startswith(_MIGRATES):
-            self.migrated_ms[node] = self.world.now_ms
+    def ended(self, node: Node) -> None:
+        self.before_call(node, is_fork=False)
 
 
 def _has_outdated_address(replica: Node) -> bool:

@@ -38,6 +38,15 @@ class Rule:
     def after_iteration(self, node: Node) -> None:
         """Called when a server has run, and waits again."""
 
+    def before_call(self, node: Node, is_fork: bool) -> None:
+        """Called within an event-loop iteration of a started server, before it forks or uses a descriptor."""
+
+    def dropped_data(self, node: Node) -> None:
+        """Called when a replica has given up its data set for a full sync."""
+
+    def synced(self, node: Node, is_full: bool) -> None:
+        """Called when a replica has completed a sync, before it runs the first command of the stream."""
+
     def on_log(self, node: Node, text: str) -> None:
         """Called with each line of a server's log."""
 

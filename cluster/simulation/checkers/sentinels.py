@@ -109,7 +109,7 @@ class SentinelElections(Rule):
         has_waited = sentinel.now_ms - (watched.s_down_since_ms or 0) >= watched.failover_timeout_ms
         # The Sentinel knows the replica from its last INFO, which can be of an earlier process.
         is_known = self.world.now_ms - replica.started_ms > watched.down_after_ms and replica.is_ready
-        if is_known and not (
-            has_waited or replica.saves_nothing or self.world.checker.roles[replica].has_complete_data
-        ):
+        role = self.world.checker.roles[replica]
+        is_incomplete = role.data_shard is None and (role.data_sets or not replica.key_count)
+        if is_known and is_incomplete and not (has_waited or replica.saves_nothing):
             self.world.fail(f"{sentinel} chooses {replica}, which lacks the master's data")

@@ -36,18 +36,11 @@ def libraries_of(node: Node) -> frozenset[bytes]:
     return frozenset(node.server.scripting.functions.sources() if node.server.sharing is None else ())
 
 
-def has_later_write(node: Node, counts: Versions) -> bool:
-    """Return whether a server has a value that came after each item had so many versions."""
-    return any(item.value_on(node) not in item.history[: counts.get(item, 1)] for item in node.world.clients.items)
-
-
 class StateHistory:
     def __init__(self, node: Node) -> None:
         self._node = node
         self.states = [State({}, {})]
         self.versions: Versions = {}
-        self.is_edited: bool = False
-        """True after a restart from files that an operator has changed, until a full sync or a write."""
         self.is_refilled = False
         """True if the latest process has started with a state that only a replica has had."""
         self.is_replacing = False
@@ -100,20 +93,6 @@ class StateHistory:
         self.versions = self.versions | latest
 
     # -- reading ----------------------------------------------------------------------------------------
-
-    def index_of_write(self, item: Item, sent_ms: int) -> int | None:
-        """Return the index of the state in which the latest write changed an item, or None if it changed nothing."""
-        self.read_memory()
-        index, value = self.last_index, self.values.get(item)
-        while not self.states[index].is_loaded and self.states[index - 1].values.get(item) == value:
-            index -= 1
-        state = self.states[index]
-        return index if value == item.history[-1] and not state.is_loaded and state.at_ms >= sent_ms else None
-
-    def has_expired_at(self, item: Item, index: int) -> bool:
-        """Return whether the item disappears in this state, and its expiry time has passed."""
-        before, unix_ms = self.states[index - 1].values.get(item), self._node.unix_ns() // 1_000_000
-        return item not in self.states[index].values and type(before) is Expiring and before.unix_ms <= unix_ms
 
     def index_of_arrival(self, versions: Versions) -> int:
         """Return the index of the state since which the current data set has had these versions, or later ones."""

@@ -21,7 +21,6 @@ from typing import Final, NamedTuple
 
 import attrs
 
-from cluster.simulation.checkers.roles import FULL_SYNC_DONE
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.clients.items import Item
@@ -143,8 +142,8 @@ class Syncs(Rule):
         self._check_time(node, watch)
         watch.checked, watch.snapshot, watch.was_busy = fingerprint, saver.file_on_disk, False
 
-    def on_log(self, node: Node, text: str) -> None:
-        if text == FULL_SYNC_DONE and node.settings.repl_diskless_load == "disabled":
+    def synced(self, node: Node, is_full: bool) -> None:
+        if is_full and node.settings.repl_diskless_load == "disabled":
             self._check_snapshot(node)
 
     def ended(self, node: Node) -> None:

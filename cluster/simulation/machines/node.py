@@ -166,6 +166,7 @@ class Node(Host):
                 # The simulated clients do not log in, and their user would open the bus.
                 admins.need_no_password = lambda: False  # type: ignore[method-assign]
             self.checker.started(self)
+            self.process.on_call = functools.partial(self.scheduler.guarded, self.checker.before_call, self)
         self.checker.on_log(self, text)
 
     def process_waits(self) -> None:
@@ -356,8 +357,8 @@ class Node(Host):
         """Return whether it serves that slot, in a durable shard as its elected master."""
         return self.serves(slot) and (not self.is_durable or (self.leads and self.admits_clients()))
 
-    def has_logged(self, text: str) -> bool:
-        return any(text in line for line in self.log)
+    def has_logged(self, text: str, since_ms: int = 0) -> bool:
+        return any(text in line and int(line.split(maxsplit=1)[0]) >= since_ms for line in self.log)
 
     # -- the state of a node of a cluster -------------------------------------------------------------
 

@@ -39,7 +39,7 @@ class Job(abc.ABC):
         self.world, self.cli = world, world.cli
         self.may_meet_fault = False
         """True during a run that can meet a disruptive fault."""
-        self.writer = Writer(world)
+        self.writer, self._began_ms = Writer(world), world.now_ms
         self._servers: dict[Node, _State] = {}
         self._layout: object = None
         self._canary_keys: Content | None = None
@@ -54,6 +54,10 @@ class Job(abc.ABC):
     def before_step(self, node: Node, request: bytes) -> None:
         """Let clients act just before a step of the CLI reaches a node."""
         self.writer.write_in(self.slots_near(node), request)
+
+    def has_migrated(self, replica: Node) -> bool:
+        """Return whether a replica has migrated to an orphaned master since the job began."""
+        return replica.has_logged("Migrating to orphaned master", self._began_ms)
 
     def slots_near(self, node: Node) -> list[int]:
         """Return the slots in use whose keys a step at this node can harm."""

@@ -82,7 +82,6 @@ class Join(Change):
     def __init__(self, world: World, node: Node, peer: Node | None, command: str) -> None:
         super().__init__(world, node)
         self._node, self._peer, self._command = node, peer, command
-        self._began_ms = world.now_ms
 
     def command_line(self) -> Words:
         """Return the command. As redis-cli, ``add-node`` adds no node twice, so another command does the rest."""
@@ -97,7 +96,7 @@ class Join(Change):
 
     def _has_reported_migration(self) -> bool:
         """Return whether the CLI has rightly said that the node has left its new master, for an orphaned one."""
-        has_migrated = self.world.checker.roles.migrated_ms.get(self._node, -1) >= self._began_ms
+        has_migrated = self.has_migrated(self._node)
         return has_migrated and self.cli.status == 1 and self.cli.has_printed("is no longer a replica of")
 
     def missing(self, nodes: list[Node]) -> str:
@@ -106,7 +105,7 @@ class Join(Change):
             return ""
         if not _nodes_knowing(nodes, node.node_id):
             return f"no node knows {node}"
-        if self._peer is None or self.world.checker.roles.migrated_ms.get(self._peer, -1) >= self._began_ms:
+        if self._peer is None or self.has_migrated(self._peer):
             return ""  # Replica migration has taken the peer to another shard.
         is_elsewhere = node not in self.world.shard_of(self._peer) and not self._has_reported_migration()
         return f"{node} is not in the shard of {self._peer}" if is_elsewhere else ""
@@ -191,7 +190,6 @@ class HandOver(Removal):
         self._new = new
         self._shards: dict[Node, set[object]] = {}
         """The shards in which the old and the new node have been during this run."""
-        self._began_ms = 0
 
     def recover(self) -> None:
         """Repair an undo that was cut short too. Nodes then know the new node's old id."""
@@ -212,7 +210,7 @@ class HandOver(Removal):
     def _has_joined_shard(self) -> bool:
         """Return whether the new node is in the old one's shard, or replica migration has separated the two."""
         roles = self.world.checker.roles
-        if any(roles.migrated_ms.get(node, -1) >= self._began_ms for node in self._shards):
+        if any(map(self.has_migrated, self._shards)):
             return bool(self._shards[self._old] & self._shards[self._new])
         return roles.are_of_one_shard(self._old, self._new)
 

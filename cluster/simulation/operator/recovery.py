@@ -9,7 +9,6 @@ import re
 import shlex
 from typing import Final
 
-from cluster.simulation.checkers.takeovers import TAKES_OVER_ALONE
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.external_server import ExternalServer
 from cluster.simulation.machines.node import DIR, Node
@@ -63,7 +62,7 @@ def _take_over(world: World, node: Node) -> None:
 
     def is_done() -> bool:
         if node.is_durable:
-            return any(TAKES_OVER_ALONE in line for line in node.log[lines:])
+            return any("taking over without a majority" in line for line in node.log[lines:])
         return all(other.state.nodes[node.node_id].slot_count for other in world.present)
 
     world.run_until(lambda: node.try_command("CLUSTER", "FAILOVER", "TAKEOVER") or is_done())

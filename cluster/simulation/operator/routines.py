@@ -11,6 +11,7 @@ from cluster.simulation.operator.job import Job, Words, master_of
 from cluster.simulation.steps.flow import Steps
 from cluster.simulation.world import World
 
+_BALANCES_ZONES: Final = "Cluster members: taking over from"
 _POLL_MS: Final = 200
 _EXIT_MS: Final = 100
 """A process ends within this time after it has closed its connections."""
@@ -98,16 +99,16 @@ class Shutdown(Job):
 
     def _accept_zone_balancing(self) -> None:
         """Expect the new roles of a shard that has failed over to balance the zones, before the stop or after it."""
-        for successor, at_ms in self.world.checker.roles.balanced_ms.items():
-            if at_ms >= self._began_ms and successor in self._roles and successor.state.myself.is_master:
+        for successor in list(self._roles):
+            if successor.has_logged(_BALANCES_ZONES, self._began_ms) and successor.state.myself.is_master:
                 self._accept_successor(successor)
 
     def _require_roles(self) -> None:
         """Require the roles from before the run. As at any time, a spare replica may migrate to an orphaned master."""
-        roles, migrated_ms = self._present_roles(), self.world.checker.roles.migrated_ms
+        roles = self._present_roles()
         # A master that had a replica before the run is no orphan, unless the shutdown has made it one.
         had_replicas = {master for node, (master, _) in self._roles.items() if master is not node}
-        migrants = [node for node in roles if migrated_ms.get(node, -1) >= self._began_ms and not node.is_master]
+        migrants = [node for node in roles if self.has_migrated(node) and not node.is_master]
         migrants = [node for node in migrants if node.master not in had_replicas]
         if roles != self._roles | {node: roles[node] for node in migrants}:
             self.world.fail(f"the roles were {self._roles} before shutdown, and are {roles}")

@@ -50,7 +50,7 @@ def _restart(world: World, node: Node) -> Generator[Wait, None, bool]:
 def _has_lost_all_data(world: World, shard: list[Node]) -> bool:
     """Return whether a shard has lost a disk, an empty node awaits those files, and no node has a key."""
     return (
-        not world.checker.members.lost_disks.isdisjoint(shard)
+        not world.checker.operator_acts.erased.isdisjoint(shard)
         and all(node.is_ready and node.is_awake and not node.is_loading for node in shard)
         and any(LOST_FILES in (reason_to_wait(node.server) or "") for node in shard)
         and all(node.command("DBSIZE") == 0 for node in shard)

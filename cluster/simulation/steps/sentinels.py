@@ -79,7 +79,7 @@ def _restore(world: World, master: Node, pause_ms: int, options: Sequence[str], 
         yield Wait(pause_ms)
         master.start()
         world.converge()
-        if not is_declared and world.checker.roles[master].synced_with is not None:
+        if not is_declared and world.checker.roles[master].links:
             return  # It has been replaced.
         for item, value in values.items():
             world.checker.replies.expect(item, [value])

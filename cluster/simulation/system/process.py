@@ -59,6 +59,8 @@ class SimulatedProcess(Process):
         self.on_crash: Callable[[], None] = self.end
         self.on_wait: Callable[[], None] = lambda: None
         """Called whenever a thread has run and waits again."""
+        self.on_call: Callable[[bool], None] = lambda _is_fork: None
+        """Called before each fork, and each system call on a descriptor."""
         self.on_end: Callable[[], None] = lambda: None
         self.steps: list[tuple[int, Callable[[], object]]] | None = None
         """In a forked child: the effects that follow later, each with a delay of its own."""
@@ -132,6 +134,7 @@ class SimulatedProcess(Process):
 
     def get(self, fd: int) -> Descriptor:
         self.check_alive()
+        self.on_call(False)
         if fd not in self.descriptors:
             raise os_error(errno.EBADF)
         return self.descriptors[fd]
@@ -287,6 +290,7 @@ class SimulatedProcess(Process):
 
     def fork(self, run: Callable[[], int], keep: Collection[int], title: str) -> int:
         self.before_effect()
+        self.on_call(True)
         child = SimulatedProcess(self.host)
         child.steps, child.files.directory = [], self.files.directory
         for fd in keep:
