@@ -7,7 +7,7 @@ import pytest
 from cluster.sentinel import election
 from cluster.sentinel.state import Flag
 from tests.sentinel.rule_harness import DELAY_MS, EPOCH, NOW_MS, RuleHarness
-from tests.support.facts import Facts, given, rows
+from tests.support.situations import Facts, given, rows
 
 
 def voted(votes: str, quorum: int = 1) -> RuleHarness:

@@ -10,7 +10,7 @@ from cluster.sentinel.state import FailoverState as State
 from cluster.sentinel.state import Flag
 from cluster.store.replication.history import ReplicationHistory, Span
 from tests.sentinel.rule_harness import DELAY_MS, DOWN_AFTER_MS, EPOCH, NOW_MS, TIMEOUT_MS, RuleHarness
-from tests.support.facts import Facts, given, rows
+from tests.support.situations import Facts, given, rows
 
 LIKE_REDIS = {"ctx.fails_over_like_redis": True}
 DOWN = {"master.flags": Flag.S_DOWN, "master.s_down_since_ms": NOW_MS - 300}

@@ -13,7 +13,7 @@ from cluster.store.replication.resume_points import ResumePoint
 from cluster.store.replication.server_view import SaveInfo
 from tests.extensions.durability.member_harness import EARLIER, LATER, POSITION, SHARD_CONFIG, MemberHarness
 from tests.support.engines import logged
-from tests.support.facts import calls_of, given
+from tests.support.situations import calls_of, given
 
 ID = SHARD_CONFIG.shard_id
 X, Y = "a" * 40, "b" * 40

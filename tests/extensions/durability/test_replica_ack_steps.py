@@ -13,7 +13,7 @@ from cluster.slots.shard_rules import DURABLE, ORDINARY
 from cluster.store.replication.replica import Announcement, Replica, ReplicaState
 from tests.extensions.durability.member_harness import ME, SHARD_CONFIG, MemberHarness
 from tests.support.engines import TIMEOUT_MS
-from tests.support.facts import Facts, calls_of, given, rows
+from tests.support.situations import Facts, calls_of, given, rows
 
 NOW_MS, OFFSET = 50_000, 100
 

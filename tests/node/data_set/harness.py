@@ -29,9 +29,9 @@ from cluster.store.replication.history import ReplicationHistory, Span
 from cluster.store.replication.replica import Announcement, Replica, ReplicaState
 from tests.support.command_tables import copied_table
 from tests.support.engines import EngineHarness
-from tests.support.facts import Facts, calls_of, given
 from tests.support.fake_clock import FakeClock
 from tests.support.sessions import HarnessClient, ServerHarness
+from tests.support.situations import Facts, calls_of, given
 
 A, B, C = (letter * 40 for letter in "abc")
 """Replication ids."""

@@ -13,7 +13,7 @@ from cluster.store.recovery.safety_snapshots import Reason
 from cluster.store.replication.history import ReplicationHistory, Span
 from cluster.store.replication.unit_encoding import encode_command
 from tests.node.data_set.harness import NO_KEYS, REPLICA, A, B, C, Home, history, snapshot
-from tests.support.facts import Facts, calls_of, given, rows
+from tests.support.situations import Facts, calls_of, given, rows
 
 OWN = REPLICA | {"replication.has_keys()": True, "data.history_tracker.present()": history((A, 50))}
 BEHIND = {HISTORY_FIELD: history((B, 60), (A, 40))}

@@ -10,8 +10,8 @@ import pytest
 from cluster.node.server import Server
 from cluster.store.keyspace.keyspace import Keyspace
 from cluster.store.scripting.functions import Collection
-from tests.support.facts import calls_of
 from tests.support.sessions import HarnessClient, ServerHarness
+from tests.support.situations import calls_of
 
 ERASERS: dict[str, Callable[[Server, HarnessClient], object]] = {
     "FLUSHALL": lambda _server, client: client.ask("FLUSHALL"),

@@ -8,7 +8,7 @@ from cluster.node.data_set import start
 from cluster.store.recovery.start_plan import Source
 from cluster.store.replication.data_files import Provenance
 from tests.node.data_set.harness import Home, snapshot
-from tests.support.facts import calls_of
+from tests.support.situations import calls_of
 
 SET = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n"
 

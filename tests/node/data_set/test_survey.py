@@ -13,7 +13,7 @@ from cluster.store.persistence.snapshot import AOF_FIELD, HISTORY_FIELD, LEDGER_
 from cluster.store.recovery.file_records import Stamp
 from cluster.store.recovery.start_plan import FoundAof, FoundSnapshot, Survey
 from tests.node.data_set.harness import REPLICA, A, Home, history, snapshot
-from tests.support.facts import Facts, given
+from tests.support.situations import Facts, given
 
 DELETE = b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r\n"
 

@@ -9,8 +9,8 @@ from cluster.gossip.nodes import ClusterHealth, Node, NodeFlags
 from cluster.gossip.state import Todo
 from cluster.slots.shard_rules import DURABLE
 from tests.support.engines import TIMEOUT_MS, logged
-from tests.support.facts import Facts, given, rows
 from tests.support.rule_harness import RuleHarness
+from tests.support.situations import Facts, given, rows
 
 
 @pytest.mark.parametrize(("elapsed_ms", "replicas", "asks"), [(100, "rs", False), (600, "rs", True), (600, "", True)])

@@ -9,7 +9,7 @@ from cluster.store.recovery.safety_snapshots import Reason
 from cluster.store.replication.data_files import DataFiles, Provenance
 from cluster.store.replication.replica import ReplicaState
 from tests.node.data_set.harness import MONITORED, NO_KEYS, REPLICA, Home
-from tests.support.facts import Facts, calls_of, given, rows
+from tests.support.situations import Facts, calls_of, given, rows
 
 BACKUP = {"data.own_files.loaded": DataFiles(provenance=Provenance.REPLACED)}
 UNCHANGED = {"data.history_tracker.is_as_loaded": True}

@@ -10,7 +10,7 @@ from cluster.store.persistence.snapshot import DATA_SOURCE_FIELD, HISTORY_FIELD
 from cluster.store.replication.history import ReplicationHistory, Span
 from cluster.store.replication.resume_points import ResumePoint
 from tests.node.data_set.harness import LOADING, REPLICA, A, B, C, Home, history
-from tests.support.facts import Facts, calls_of, given, rows
+from tests.support.situations import Facts, calls_of, given, rows
 
 STREAM = {"replication.state.replid": B, "replication.state.master_repl_offset": 70}
 OLD = history((A, 5))

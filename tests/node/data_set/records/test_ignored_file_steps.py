@@ -14,7 +14,7 @@ from cluster.store.recovery.safety_snapshots import Reason, State
 from cluster.store.recovery.start_plan import FoundAof, FoundSnapshot, Ignored, Plan, Source, Survey
 from cluster.store.replication.data_files import NO_FILES
 from tests.node.data_set.harness import CACHE, DURABLE, Home, snapshot
-from tests.support.facts import Facts, calls_of, given, rows
+from tests.support.situations import Facts, calls_of, given, rows
 
 FOUND = Survey(
     snapshot=FoundSnapshot(digest="rdb", stamp=Stamp("name", "on", "0.0.0")),

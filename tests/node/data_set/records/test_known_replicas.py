@@ -11,7 +11,7 @@ from cluster.store.replication.history import Span
 from cluster.store.replication.refill import FORGET_MS, stale_after_ms
 from cluster.store.replication.replica import ReplicaState
 from tests.node.data_set.harness import DURABLE, LIKE_REDIS, LOADING, MONITORED, REPLICA, A, B, Home, history
-from tests.support.facts import Facts, given, rows
+from tests.support.situations import Facts, given, rows
 
 STREAM = {"replication.state.replid": B, "replication.state.master_repl_offset": 70}
 PASSWORD = {"acl.default.needs_no_password": False}

@@ -11,7 +11,7 @@ from cluster.store.recovery.file_records import NO_CONTENT, NONE, Ending, FileRe
 from cluster.store.recovery.start_plan import Survey
 from cluster.store.replication.data_files import DataFiles, Provenance
 from tests.node.data_set.harness import CACHE, DURABLE, REPLICA, Home, snapshot
-from tests.support.facts import Facts, calls_of, given, rows
+from tests.support.situations import Facts, calls_of, given, rows
 
 RECORD = "dump.rdb.files"
 NOSAVE = {"stopping.rolls_back": True}

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.node.data_set.records.sentinels import ANSWER_S, DEMOTION_S, POLL_S
 from tests.node.data_set.harness import A, B, Home
-from tests.support.facts import Facts, rows
+from tests.support.situations import Facts, rows
 
 REPLACED = {
     "data.refill.successor": ("b", 2),

@@ -9,7 +9,7 @@ import pytest
 from cluster.gossip.extensions.causes import CLUSTER_STOPPER
 from cluster.store.replication.replica import ReplicaState
 from tests.node.data_set.harness import LOADING, Home, snapshot
-from tests.support.facts import Facts, given, rows
+from tests.support.situations import Facts, given, rows
 
 NOTED = ["dump.rdb", "dump.rdb.one-start"]
 

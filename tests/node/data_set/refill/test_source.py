@@ -9,7 +9,7 @@ from cluster.store.replication.data_files import DataFiles
 from cluster.store.replication.refill import Report, parse_report
 from cluster.store.replication.state import ALTERED, LinkState
 from tests.node.data_set.harness import LOADING, REPLICA, A, B, Home, history
-from tests.support.facts import Facts, calls_of, given, rows
+from tests.support.situations import Facts, calls_of, given, rows
 
 IN_SYNC = REPLICA | {
     "replication.state.data_source": "10.0.0.7:7",

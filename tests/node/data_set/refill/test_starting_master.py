@@ -19,7 +19,7 @@ from cluster.store.recovery.start_plan import UNFINISHED_MAX, Ignored, Plan, Sou
 from cluster.store.replication.data_files import DataFiles, Provenance
 from cluster.store.replication.link import PING_WITH_DATA
 from tests.node.data_set.harness import LIKE_REDIS, REPLICA, A, Home, Link, history, keys_in, snapshot
-from tests.support.facts import Facts, calls_of, given, rows
+from tests.support.situations import Facts, calls_of, given, rows
 
 NEWER = snapshot("new1 new2", {HISTORY_FIELD: history((A, 9)), b"repl-id": A, b"repl-offset": 9})
 Answer = Callable[[Sequence[bytes]], object]

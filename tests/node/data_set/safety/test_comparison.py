@@ -10,7 +10,7 @@ from cluster.node.data_set.safety.comparison import ANSWER_S, Comparison, DataUn
 from cluster.node.data_set.safety.samples import Match
 from cluster.slots.hashing import key_slot
 from tests.node.data_set.harness import REPLICA, Home, snapshot
-from tests.support.facts import Facts, rows
+from tests.support.situations import Facts, rows
 
 
 def count(home: Home, content: bytes) -> tuple[int, int]:

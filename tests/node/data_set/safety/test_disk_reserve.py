@@ -12,7 +12,7 @@ from cluster.node.data_set.safety.disk_reserve import CLEANUP_MS
 from cluster.store.persistence.child import ChildKind
 from cluster.store.persistence.snapshot import temp_file_name
 from tests.node.data_set.harness import Home
-from tests.support.facts import given
+from tests.support.situations import given
 
 FREE = 7777
 

@@ -16,7 +16,7 @@ from cluster.node.data_set.safety.files import COUNTING_S, POLL_S
 from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from cluster.store.replication.state import LinkState
 from tests.node.data_set.harness import NO_KEYS, REPLICA, A, Home, history, snapshot
-from tests.support.facts import Facts, given, rows
+from tests.support.situations import Facts, given, rows
 
 POSITION = f"{A}:5:5"
 IN_SYNC = REPLICA | {"replication.state.link": LinkState.CONNECTED}

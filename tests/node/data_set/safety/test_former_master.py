@@ -10,7 +10,7 @@ from cluster.node.data_set.evidence import Evidence
 from cluster.node.data_set.safety.former_master import HELLO_MS, VALID_MS
 from cluster.store.replication.state import MasterClient
 from tests.node.data_set.harness import MONITORED, REPLICA, A, Home
-from tests.support.facts import Facts, given, rows
+from tests.support.situations import Facts, given, rows
 
 
 def after_leaving(home: Home, silent_ms: int = 0) -> Evidence:

@@ -18,7 +18,7 @@ from cluster.store.persistence.snapshot_head import read_head
 from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from cluster.store.replication.data_files import DataFiles, Provenance
 from tests.node.data_set.harness import CACHE, A, Home, history, keys_in, snapshot
-from tests.support.facts import Facts, rows
+from tests.support.situations import Facts, rows
 
 OFF = {"settings.save_lost_writes": False}
 RESTORED = {"data.own_files.loaded": DataFiles(provenance=Provenance.REPLACED)}
