@@ -69,7 +69,10 @@ def process(ctx: Context, sender: Node, header: Header, gossip: Gossip) -> None:
         node = state.find(node_id)
         if node is None or node in (sender, state.myself, state.myself.master):
             continue
-        if not ctx.hooks.removal_refusal(node):
+        # A replica can be elected while the news of its removal is under way. Its former master would get the slots
+        # back, without its writes.
+        is_serving = node.slot_count > 0 and not node.is_suspected
+        if not is_serving and not ctx.hooks.removal_refusal(node):
             membership.forget(ctx, node_id, seconds)
             membership.delete_node(ctx, node)
             ctx.todo(SAVE_UPDATE)

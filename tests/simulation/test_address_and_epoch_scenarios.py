@@ -59,3 +59,23 @@ def test_a_master_that_has_forgotten_its_successor_does_not_serve_until_the_ban_
     world.run_until(lambda: former.serves(0) or not former.is_master, 65_000)
 
     assert former.master is world.nodes[3]
+
+
+def test_one_of_two_masters_stops_serving_if_its_forgotten_replica_takes_over() -> None:
+    world = World(1)
+    perform(
+        world, "set cluster-blacklist-ttl 3; cluster 2 1; clients log; wait 100; send node0 CLUSTER FORGET id:node2"
+    )
+
+    perform(world, "send node2 CLUSTER FAILOVER TAKEOVER; expect node0 not-serving 1500; wait 3000; heal")
+
+    assert world.nodes[0].master is world.nodes[2]
+
+
+def test_a_forget_that_spreads_after_the_election_of_its_replica_loses_no_write() -> None:
+    world = World(1, compatible_with="valkey-9.1", cluster_blacklist_ttl=6)
+    perform(world, "cluster 2 1 1; clients log; wait 100; partition node0; send node0 CLUSTER FORGET id:node3")
+
+    perform(world, "expect node3 serving 3500; burst 300; wait 300; heal")
+
+    assert world.nodes[0].master is world.nodes[3]

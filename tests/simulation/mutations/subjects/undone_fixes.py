@@ -85,7 +85,7 @@ MUTATIONS = [
     Mutation(
         "single-report-of-successor-ignored",
         _HEALTH,
-        "if ctx.state.size > 2 else []",
+        "if ctx.state.size > 2 else taken_over",
         "if len(clock.unknown_owners) > 1 else []",
         "the same, while it reaches only one of the two masters that have elected that replica",
         "dense-crashes",
