@@ -20,6 +20,7 @@ jobs:
           - {python: "3.12", files: "hashslot-*.whl", targets: native}
           - {python: "3.13", files: "hashslot-*.whl", targets: native}
           - {python: "3.14", files: "hashslot-*.whl", targets: native}
+          - {python: "3.15", files: "hashslot-*.whl", targets: native}
     runs-on: ubuntu-24.04
     container: {image: "python:${{ matrix.python }}-bookworm", options: --init}
     steps:

@@ -511,7 +511,7 @@ def test_a_word_that_is_no_utf_8_has_a_stem() -> None:
         ({"sys_platform": "darwin", "platform_machine": "arm64"}, True),
         ({"sys_platform": "freebsd14", "platform_machine": "arm64"}, False),
         ({"platform_machine": "riscv64"}, False),
-        ({"python_version": "3.15"}, False),
+        ({"python_version": "3.16"}, False),
         ({"implementation_name": "pypy"}, False),
     ],
 )
@@ -520,7 +520,7 @@ def test_pystemmer_is_required_only_where_it_has_a_wheel(machine: dict[str, str]
     (marker,) = [each.marker for each in map(Requirement, project["dependencies"]) if each.name == "pystemmer"]
     usual = {
         "implementation_name": "cpython",
-        "python_version": "3.14",
+        "python_version": "3.15",
         "sys_platform": "linux",
         "platform_machine": "x86_64",
     }
