@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import threading
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from checks.release.steps import BUDGET_S
 
@@ -24,23 +25,28 @@ class Result(NamedTuple):
 
 
 class Record:
-    """A directory with one file for each step and fingerprint, so that undoing a change repeats nothing either."""
+    """The last result of each step, with the fingerprint of its source.
 
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
-        directory.mkdir(parents=True, exist_ok=True)
+    The file is part of the repository, so a release that has begun on one machine can go on in another clone.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._lock = threading.Lock()
 
     def read(self, step: str, fingerprint: str) -> Result | None:
-        try:
-            return Result(**json.loads(self._path(step, fingerprint).read_bytes()))
-        except (FileNotFoundError, ValueError):  # An interruption can leave a file half written.
-            return None
+        fields = self._load().get(step, {})
+        return Result(**fields) if fields.pop("fingerprint", None) == fingerprint else None
 
     def write(self, step: str, fingerprint: str, result: Result) -> None:
-        self._path(step, fingerprint).write_text(json.dumps(result._asdict()))
+        with self._lock:
+            steps = self._load() | {step: {**result._asdict(), "fingerprint": fingerprint}}
+            unfinished = self._path.with_suffix(".partial")
+            unfinished.write_text(json.dumps(steps, indent=1, sort_keys=True) + "\n")
+            unfinished.replace(self._path)
 
-    def _path(self, step: str, fingerprint: str) -> Path:
-        return self._directory / f"{step}.{fingerprint}.json"
+    def _load(self) -> dict[str, dict[str, Any]]:
+        return dict(json.loads(self._path.read_bytes())) if self._path.exists() else {}
 
 
 def has_passed(result: Result | None) -> bool:

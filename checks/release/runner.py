@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from checks.release.results import NOT_RUN, PASSED, Record, Result, has_passed
-from checks.release.source import Source
+from checks.release.source import RECORD, Source
 from checks.release.steps import BUDGET_S, Step
 
 DIRECTORY: Final = "build/release"
@@ -35,7 +35,8 @@ class Runner:
     def __init__(self, root: Path, timeout_s: float = _TIMEOUT_S) -> None:
         self._root = root
         self._timeout_s = timeout_s
-        self._record = Record(root / DIRECTORY / "results")
+        self._record = Record(root / RECORD)
+        (root / DIRECTORY).mkdir(parents=True, exist_ok=True)
         self.stopping = threading.Event()
         """Set it to end the running steps, without a result."""
 
@@ -70,7 +71,7 @@ class Runner:
             print(f"{step.name}: not recorded, because its source changed while it ran", flush=True)
             return
         lines = (self._root / log).read_text(errors="replace").strip().splitlines()
-        result = Result(outcome, time.monotonic() - began, source.commit)
+        result = Result(outcome, round(time.monotonic() - began, 1), source.commit)
         self._record.write(step.name, fingerprint, result)
         shown = [] if outcome == PASSED else [f"    {line}" for line in lines[-_SHOWN_LINES:]]
         print("\n".join([f"{step.name}: {outcome} after {result.seconds / 60:.1f} minutes", *shown]), flush=True)

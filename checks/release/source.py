@@ -12,7 +12,8 @@ from typing import Final
 
 from checks.release.steps import SCRIPTS, SIMULATOR, Step
 
-_READ_BY_NO_STEP: Final = re.compile(r"checks/release/\w+\.py|checks/CHECKS\.md|\.github/.*")
+RECORD: Final = "checks/release/record.json"
+_READ_BY_NO_STEP: Final = re.compile(r"checks/release/(?:\w+\.py|record\.\w+)|checks/CHECKS\.md|\.github/.*")
 _READ_BY_EVERY_STEP: Final = (f"{SCRIPTS}/", "checks/checks.mk")
 """The exceptions from `_READ_BY_SOME_STEPS`. Steps reach these files through make and through other scripts."""
 _READ_BY_SOME_STEPS: Final = (
@@ -44,7 +45,8 @@ class Source:
                     self._uses[name] = {*_modules_in(text), *_NAMED_TEST.findall(text), *_packages_of(name)}
                 elif name.startswith(SCRIPTS):
                     self._uses[name] = set(_PATH_IN_SCRIPT.findall(content.decode(errors="replace")))
-        self.commit = _git(root, "describe", "--always", "--dirty", "--exclude=*").strip()
+        is_dirty = bool(_git(root, "status", "--porcelain", "--", f":!{RECORD}"))
+        self.commit = _git(root, "rev-parse", "--short", "HEAD").strip() + "-dirty" * is_dirty
 
     def fingerprint(self, step: Step) -> str:
         """Return a digest of the step's command and of every file that can affect its result."""

@@ -12,12 +12,14 @@ import pytest
 from checks.release import results
 from checks.release.results import NOT_RUN, PASSED, Result
 from checks.release.runner import Runner
+from checks.release.source import Source
 from checks.release.steps import BUDGET_S, SCRIPTS, Step, all_steps
 from tests.support.pages import REPOSITORY
 from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.ci  # No step of a release is repeated for a change of the runner.
 
+GIT = "git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false"
 FILES = {
     "checks/release/scripts/script": "pytest tests/c/test_{one,two}.py\n",
     "tests/c/test_one.py": 'DETECTOR = "tests/b/test_named.py::test_it"\n',
@@ -43,8 +45,7 @@ def root(tmp_path):
     for name, text in FILES.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
-    git = "git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false"
-    subprocess.run(f"git init -q && git add . && {git} commit -qm first", shell=True, cwd=tmp_path, check=True)
+    subprocess.run(f"git init -q && git add . && {GIT} commit -qm first", shell=True, cwd=tmp_path, check=True)
     return tmp_path
 
 
@@ -100,10 +101,18 @@ def test_a_change_repeats_the_steps_that_it_can_affect(root, changed, repeated):
     assert run(root, *steps) == (repeated, [PASSED, PASSED])
 
 
+def test_a_clone_goes_on_with_the_committed_record(root, tmp_path_factory):
+    steps, clone = (step("a", reads=("checks/",)), step("b")), tmp_path_factory.mktemp("clone")
+    run(root, steps[0])
+    subprocess.run(f"git add . && {GIT} commit -qm record && git clone -q . {clone}", shell=True, cwd=root, check=True)
+
+    assert run(clone, *steps) == (["b"], [PASSED, PASSED])
+    assert not Source(clone).commit.endswith("-dirty")
+
+
 def test_another_command_has_its_own_result(root):
     run(root, step("a", "true --minutes 1"))
     assert run(root, step("a", "true --minutes 5")) == (["a"], [PASSED])
-    assert run(root, step("a", "true --minutes 1")) == ([], [PASSED])
 
 
 def test_a_step_whose_source_changes_meanwhile_has_no_result(root):
