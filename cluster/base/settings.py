@@ -425,6 +425,10 @@ class Settings:
             if name == "compatible_with":
                 self.__attrs_post_init__()
 
+    def fit_watchdog_period(self) -> None:
+        """Lengthen the watchdog's period to two periods of the cron, which resets its alarm."""
+        self.watchdog_period = max(self.watchdog_period, 2 * (1000 // max(self.hz, 1)))
+
     def database_count(self) -> int:
         """Return the number of databases. The plain port never takes away one that cluster-databases gives."""
         if not self.cluster_enabled:

@@ -92,8 +92,13 @@ class Conditions:
         keyspace = server.keyspace
         keyspace.deletion_command = b"UNLINK" if settings.lazyfree_lazy_expire else b"DEL"
         keyspace.expiry_policy = self._expiry_policy()
-        keyspace.collects_effects = (
-            replication.feed.active or server.aof.wants_effects or server.event_loop.export_writes is not None
+        self.refresh_effect_collection(for_replicas=replication.feed.active)
+
+    def refresh_effect_collection(self, *, for_replicas: bool) -> None:
+        """Let the keyspace collect the effects of commands only if something receives them."""
+        server = self._server
+        server.keyspace.collects_effects = (
+            for_replicas or server.aof.wants_effects or server.event_loop.export_writes is not None
         ) and not server.loader.is_loading
 
     def is_ready(self) -> bool:

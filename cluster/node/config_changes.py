@@ -96,7 +96,7 @@ class SettingsListeners:
             (["port", "tls-port"], self._port),
             (["tls-auth-clients"], self._tls_auth_clients),
             (["latency-tracking"], server.conditions.refresh),
-            (["proto-max-bulk-len"], self._bulk_length),
+            (["proto-max-bulk-len"], server.sessions.apply_bulk_limit),
             (["dir", *DURABLE_SETTINGS], lambda: server.shard.check_persistence()),  # noqa: PLW0108 - server.shard changes.
             (["dir"], directory.check),
             (data_locks.DIRECTIVES, server.data_locks.update),
@@ -215,9 +215,6 @@ class SettingsListeners:
         server.client_limit.settings_changed()
         server.conditions.refresh()
         server.client_limit.enforce()
-
-    def _bulk_length(self) -> None:
-        self._server.sessions.parser_limits.max_bulk_bytes = self._server.settings.proto_max_bulk_len
 
     def _good_replicas(self) -> None:
         self._server.replication.feed.refresh_good_replicas(clock.monotonic_ms())

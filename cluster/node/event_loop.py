@@ -62,6 +62,11 @@ class EventLoop:
             if server.sharing is not None:
                 server.sharing.keep_alive(self.now_ms)
 
+    def begin_cron(self, now_ms: int) -> None:
+        """Set the clocks for the cron's jobs, which run between two iterations."""
+        self._keyspace.renew_time()
+        self.now_ms = now_ms
+
     def before_sleep(self) -> None:
         """Finish an event-loop iteration before its replies are sent (Redis's beforeSleep).
 
@@ -113,6 +118,12 @@ class EventLoop:
         effects = self._replication.before_sleep(clock.monotonic_ms())
         if effects:
             server.replication.perform(effects)
+
+    def export_writes_to(self, receiver: Callable[[list[tuple[int, list[bytes]]]], None] | None) -> None:
+        """Begin to hand all propagated commands to the slot migrations, or end that with None."""
+        if (receiver is None) != (self.export_writes is None):
+            self.export_writes = receiver
+            self._server.conditions.refresh()
 
     def replicate(self, effects: list[tuple[int, list[bytes]]]) -> None:
         """Hand the effects of one unit of execution to the AOF, to the replicas, and to migration targets."""

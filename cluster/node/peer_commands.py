@@ -102,9 +102,9 @@ class PeerConnection:
         self._socket.close()
 
     def __enter__(self) -> Self:
-        self._server.reactor.busy_tasks += 1
+        self._server.reactor.begin_busy_task()
         return self
 
     def __exit__(self, *_exception: object) -> None:
-        self._server.reactor.busy_tasks -= 1
+        self._server.reactor.end_busy_task()
         self._socket.close()

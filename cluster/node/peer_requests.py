@@ -63,7 +63,7 @@ class PeerRequests:
         self, scope: trio.CancelScope, lane: _Lane, words: Sequence[bytes], done: Callable[[Reply], None]
     ) -> None:
         address = lane.address
-        self._server.reactor.busy_tasks += 1
+        self._server.reactor.begin_busy_task()
         try:
             with scope:
                 async with self._lanes[lane]:
@@ -77,7 +77,7 @@ class PeerRequests:
         except Exception:
             self._server.report_exception()
         finally:
-            self._server.reactor.busy_tasks -= 1
+            self._server.reactor.end_busy_task()
             self._unfinished[lane] -= 1
 
     async def _exchange(self, address: tuple[str, int], words: Sequence[bytes]) -> Reply:

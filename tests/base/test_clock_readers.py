@@ -23,6 +23,7 @@ READERS = {
     "node/monitoring/info.py": "server_time_usec and lru_clock",
     "node/persistence/snapshot_loader.py": "expired keys",
     "node/faults/set_time.py": "the length of a step",
+    "store/keyspace/keyspace.py": "expired keys",
     "extensions/search/catalog.py": "expired fields",
     "extensions/search/long_queries.py": "expired keys, after a piece of a query",
 }

@@ -140,7 +140,7 @@ def hotkeys_stop(client: Session, argv: list[bytes]) -> bytes:
 def hotkeys_reset(client: Session, argv: list[bytes]) -> bytes:
     if client.server.hot_keys.is_active:
         raise CommandError(b"ERR hotkey tracking session in progress, stop tracking first")
-    client.server.hot_keys.collection = None
+    client.server.hot_keys.discard_results()
     return OK
 
 

@@ -24,7 +24,7 @@ _REDIS_SHUTDOWN: Final = {b"save", b"nosave", b"now", b"force", b"failover", b"a
 def info(client: Session, argv: list[bytes]) -> bytes:
     server, wanted = client.server, {word.lower() for word in argv[1:]}
     if server.cluster is None and whole_stream.SENTINEL_REQUEST.encode() in wanted:
-        server.replication.state.has_watchful_sentinel = True
+        server.replication.state.note_watchful_sentinel()
     if client.is_plain and server.plain is not None:
         return client.encoder.verbatim(server.plain.info(client, wanted))
     return client.encoder.verbatim(server.info(wanted, for_sentinel=client.name.startswith(b"sentinel-")))
@@ -34,7 +34,7 @@ def info(client: Session, argv: list[bytes]) -> bytes:
 def time(client: Session, argv: list[bytes]) -> bytes:
     now_us, run = clock.unix_us(), client.server.scripting.current
     if run is not None and client.is_script and client.server.settings.compat_mode.time_stands_still_in_scripts:
-        now_us = run.frozen_unix_us = run.frozen_unix_us or now_us
+        now_us = run.freeze_time(now_us)
     return bulk_array([b"%d" % (now_us // 1_000_000), b"%d" % (now_us % 1_000_000)])
 
 
@@ -96,9 +96,8 @@ def reset_statistics(server: Server) -> None:
     server.memory_limit.reset_statistics()
     RECLAIMER.freed_objects = 0
     server.aof.reset_statistics()
-    server.saving.saver.saves = 0
-    replication = server.replication.engine
-    replication.full_sync.count = replication.sync_partial_ok = replication.sync_partial_err = 0
+    server.saving.saver.reset_statistics()
+    server.replication.engine.reset_statistics()
 
 
 @command("monitor")

@@ -70,6 +70,10 @@ class AclAdapter:
         server.config.rewriters.append(self._rewrite)
         server.config.after_rewrite.append(self._note_rewrite)
 
+    def leave_users_to_sharing(self) -> None:
+        """Let ``server.sharing`` apply requirepass and save the users from now on."""
+        self.are_shared = True
+
     def password_changed(self) -> None:
         """Apply the requirepass directive: it is the password of the default user."""
         if not self.are_shared:

@@ -53,6 +53,10 @@ class Sessions:
         self._resuming: list[Session] = []
         self._next_check: Timer | None = None
 
+    def apply_bulk_limit(self) -> None:
+        """Apply a change of proto-max-bulk-len to the parsers of all clients."""
+        self.parser_limits.max_bulk_bytes = self._server.settings.proto_max_bulk_len
+
     # Connecting and disconnecting ---------------------------------------------------------------------------
 
     def add(self, sock: socket.socket, address: str = "") -> Client:

@@ -41,7 +41,7 @@ class DiskMonitor:
         if error and server.aof.is_beyond_retries(UNWRITTEN_BYTES_MAX):
             server.aof_adapter.start_anew()
         if is_active and saver.writes_must_be_refused and saver.child is None:
-            saver.bgsave_scheduled = True  # The next save point can be an hour away.
+            saver.schedule_save()  # The next save point can be an hour away.
 
     def _find_file_error(self) -> int:
         aof = self._server.aof

@@ -95,7 +95,7 @@ class _Console:
         run = self._server.scripting.current
         if run is not None:
             run.began_ms = clock.monotonic_ms()
-        self._server.keyspace.now_ms = clock.unix_ms()
+        self._server.keyspace.renew_time()
 
 
 class ScriptDebugging:

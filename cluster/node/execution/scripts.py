@@ -403,7 +403,7 @@ class Scripting:
             return None
         if not run.is_killed and self._delays_shutdown(run, now_ms):
             self._server.log.warning("Killing a script that has started during the shutdown, and delays it.")
-            run.is_killed = True
+            run.kill()
         if not self.is_busy and not run.is_killed:
             threshold_ms = self._server.settings.busy_reply_threshold
             elapsed_ms = now_ms - run.began_ms
@@ -472,7 +472,7 @@ class Scripting:
             if run.caller.tracking is not None:  # The dispatcher ends only the commands of tracking clients.
                 server.tracking.begin_command(run.caller)
         if server.exit_requested.is_set():
-            run.is_killed = True
+            run.kill()
         elif run.is_killed and serves_clients:
             server.log.warning("Lua script killed by user with SCRIPT KILL.")
         return run.is_killed
@@ -494,7 +494,7 @@ class Scripting:
             )
         if run.is_eval is not is_eval:
             raise CommandError(self.busy_text())
-        run.is_killed = True
+        run.kill()
 
 
 def _to_int64(number: float) -> int:

@@ -135,7 +135,7 @@ class Faults:
             case b"announce":
                 engine.announce(now_ms)
         bus.tick_soon()
-        self._server.event_loop.has_changes = True
+        self._server.reactor.request_flush()
 
     # Peers --------------------------------------------------------------------------------------------------
 

@@ -56,7 +56,8 @@ def set_clock(server: Server, words: list[str]) -> None:
     _take(words)
     if MACHINE.process.owns_interpreter:
         os.environ[VARIABLE] = " ".join(words) if clock.is_shifted() else ""  # For DEBUG RESTART.
-    server.keyspace.now_ms = now_ms = clock.unix_ms()
+    server.keyspace.renew_time()
+    now_ms = server.keyspace.now_ms
     if _may_delete(server):
         while expire_due(server.keyspace, _EXPIRE_STEP_US) is not Left.NOTHING:
             pass

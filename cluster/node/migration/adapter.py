@@ -107,7 +107,7 @@ class ServerData:
             if server.aof.state is AofState.ON or not server.settings.save or saver.file_on_disk >= wanted:
                 return True
             if saver.files_begun < wanted or saver.child is None:
-                saver.bgsave_scheduled = True
+                saver.schedule_save()
             return False
 
         return is_saved

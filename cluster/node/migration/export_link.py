@@ -109,10 +109,7 @@ class ExportLinks:
         self._ask_for_effects()
 
     def _ask_for_effects(self) -> None:
-        event_loop = self._server.event_loop
-        if self.wants_effects != (event_loop.export_writes is not None):
-            event_loop.export_writes = self._writes.feed if self.wants_effects else None
-            self._server.conditions.refresh()
+        self._server.event_loop.export_writes_to(self._writes.feed if self.wants_effects else None)
 
     def _begin_snapshot(self) -> None:
         """Fork for at most one link, so that clients are served between two forks."""
@@ -228,7 +225,7 @@ class _Connection:
             self._end(lost=f"Can't start the snapshot: fork: {text_of(problem)}")
             return
         child = self.snapshot.child
-        server.reactor.busy_tasks += 1
+        server.reactor.begin_busy_task()
         server.nursery.start_soon(self._collect, child)
         self._wait.cancel()
         server.saving.saver.count_fork(child)
@@ -429,7 +426,7 @@ class _Connection:
     def _drop_snapshot(self) -> None:
         snapshot, self.snapshot = self.snapshot, None
         if snapshot is not None:
-            self._server.reactor.busy_tasks -= 1
+            self._server.reactor.end_busy_task()
             snapshot.close()
 
     def _release(self) -> None:

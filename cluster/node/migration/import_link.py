@@ -177,14 +177,14 @@ class _Connection:
             return
         elif self._catch_up():
             server.reactor.pause_polling(self._client)
-            server.reactor.busy_tasks += 1  # The reactor must not linger meanwhile.
+            server.reactor.begin_busy_task()  # The reactor must not linger meanwhile.
             server.reactor.call_soon(self._continue)
         else:
             self._read_again()
         self._wake()
 
     def _continue(self) -> None:
-        self._server.reactor.busy_tasks -= 1
+        self._server.reactor.end_busy_task()
         self._work()
 
     def _catch_up(self) -> bool:

@@ -91,7 +91,7 @@ class ImportStream:
     def run_slice(self) -> bool:
         """Run commands for a slice; return whether there may be more. A refused command sets ``link.failure``."""
         server = self._server
-        server.keyspace.now_ms = clock.unix_ms()
+        server.keyspace.renew_time()
         self._session.user = self._client.user
         first_offset = server.replication.state.master_repl_offset + 1
         server.conditions.obey_master(True)

@@ -21,9 +21,7 @@ def code_above_limit(server: Server, code: bytes, is_of_script: bool) -> bytes |
         return None
     if rule == "count together":
         return b"ERRORSTATS_OVERFLOW" if is_of_script else code
-    statistics = server.statistics
-    counts, statistics.errors_by_code = statistics.errors_by_code, {}
-    statistics.counts_error_codes = False
+    counts = server.statistics.stop_counting_error_codes()
     server.log.warning(
         "Errorstats stopped adding new errors because the number of errors reached the limit, may be misuse of lua "
         "error_reply, please check INFO ERRORSTATS, this can be re-enabled via CONFIG RESETSTAT."

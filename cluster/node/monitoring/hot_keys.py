@@ -127,6 +127,9 @@ class HotKeys:
             self._timer.cancel()
         self._server.conditions.refresh()
 
+    def discard_results(self) -> None:
+        self.collection = None
+
     def record(self, session: Session, cmd: Command, argv: list[bytes], cpu_ns: int, reply_bytes: int) -> None:
         """Count a command whose handler has returned."""
         if session.is_script:

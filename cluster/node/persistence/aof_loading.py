@@ -191,7 +191,7 @@ class AofLoader:
                     yield count
                     count = 0
                     slice_ends = clock.monotonic_s() + SLICE_S
-                    self._server.keyspace.now_ms = clock.unix_ms()
+                    self._server.keyspace.renew_time()
             self._progress.loaded_bytes = base + reader.offset
         self.commands += count
         if reader.oddities:
@@ -212,9 +212,7 @@ class AofLoader:
         )
         policy = server.loader.policy(skips_checksum=server.debug.skip_checksum_validation)
         policy = attrs.evolve(policy, total_bytes=size)
-        parser = RdbParser(server.loader.sink(server.keyspace), policy, clock.system_unix_ms() // 1000)
-        server.loader.last_load = parser.counts
-        return parser
+        return server.loader.new_parser(server.loader.sink(server.keyspace), policy)
 
     def _end_early(self, name: str, path: str) -> LoadResult:
         """Cut off the incomplete command or transaction at the end of a file, if aof-load-truncated allows it."""
@@ -230,7 +228,7 @@ class AofLoader:
                 log.warning(f"Error truncating the AOF file {name}: {failure.strerror}")
             else:
                 log.warning(f"AOF {name} loaded anyway because aof-load-truncated is enabled")
-                self._server.aof.was_truncated = True
+                self._server.aof.note_truncation()
                 return LoadResult.TRUNCATED
         else:
             log.warning(f"The last complete command of {name} ends at offset {self._logged.valid_up_to}")

@@ -73,7 +73,7 @@ class PlainPort:
         run = server.scripting.current
         if run is not None and run.caller.is_plain and not run.has_written and self.roles.why_not_serving():
             server.log.warning("Aborting a script from the plain port, because this node is not serving as the master.")
-            run.is_killed = True
+            run.kill()
 
     def close(self) -> None:
         """Close the connections that wait or are proxied, because the process ends."""

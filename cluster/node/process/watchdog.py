@@ -31,7 +31,7 @@ class Watchdog:
         """Start the alarm, stop it, or change its period. A period that is too short for the cron is lengthened."""
         settings = self._server.settings
         if settings.watchdog_period:
-            settings.watchdog_period = max(settings.watchdog_period, 2 * (1000 // max(settings.hz, 1)))
+            settings.fit_watchdog_period()
             signal.signal(signal.SIGALRM, self._expired)
             self._set_alarm(settings.watchdog_period)
         else:

@@ -60,7 +60,8 @@ class Sharing:
         self._server = server
         self._ctx = ctx
         self.users = SharedUsers(server) if server.settings.shares_users else None
-        server.acl_adapter.are_shared = self.users is not None
+        if self.users is not None:
+            server.acl_adapter.leave_users_to_sharing()
         self.libraries = SharedLibraries(server) if server.settings.shares_functions else None
         self.indexes: SharedIndexes | None = None
         self.kinds: dict[int, SharedKind] = {kind.number: kind for kind in (self.users, self.libraries) if kind}
@@ -432,7 +433,6 @@ class Sharing:
         has_waited = self.is_behind or self._waiting
         self._answer_clients(now_ms)
         if has_waited or self._ctx.bus_effects:
-            server.event_loop.has_changes = True
             server.reactor.request_flush()
 
     def _exchange(self, now_ms: int, *, is_tick: bool) -> None:

@@ -9,7 +9,7 @@ has keys.
 Effects are collected only while a replica, a backlog or an append-only file receives them. A master without these
 spends no time on replication.
 
-Units: ``*_ms``: Unix milliseconds. The caller sets ``now_ms`` before each batch of commands.
+Units: ``*_ms``: Unix milliseconds. The caller renews ``now_ms`` before each batch of commands.
 
 A slot is hidden from clients while an atomic slot migration imports it, or while its keys await deletion.
 """
@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import final
 
+from cluster.base import clock
 from cluster.base.machine import MACHINE
 from cluster.base.native.table import KEY_CLOCK, KeyClock
 from cluster.base.settings import Settings
@@ -121,6 +122,10 @@ class Keyspace:
     def now_ms(self, now_ms: int) -> None:
         self.clock.now_ms = now_ms
 
+    def renew_time(self) -> None:
+        """Read the clock. Keys expire by this reading until the next one."""
+        self.clock.now_ms = clock.unix_ms()
+
     def begin_write(self) -> None:
         """Declare that the running command is about to change data; see ``has_begun_write``."""
         self.has_begun_write = True
@@ -132,6 +137,9 @@ class Keyspace:
     def reset_statistics(self) -> None:
         """Set the counters of INFO to zero."""
         self.hits = self.misses = self.expired_keys = self.expired_fields = self.evicted_keys = 0
+
+    def apply_lfu_settings(self, settings: Settings) -> None:
+        self.clock.log_factor, self.clock.decay_minutes = settings.lfu_log_factor, settings.lfu_decay_time
 
     def share_with_child(self, is_shared: bool) -> None:
         """Stop updating LRU and LFU data while a child saves, to avoid copy-on-write (lookupKey in db.c)."""

@@ -85,6 +85,10 @@ class AofMarks:
         """Let the next write begin with a heading."""
         self._replid = ""
 
+    def file_was_read(self, ending: Position) -> None:
+        """Note the position that the file gives at the start, so that no heading repeats it."""
+        self.ending = ending
+
     def forget_file(self) -> None:
         """Assume nothing about the file, because it is new or a write has failed."""
         self._replid, self.ending = "", None

@@ -61,6 +61,9 @@ class Replication:
         self.effects.clear()
         return effects
 
+    def reset_statistics(self) -> None:
+        self.full_sync.count = self.sync_partial_ok = self.sync_partial_err = 0
+
     # --- role --------------------------------------------------------------------------------------------------------
 
     def set_master(self, host: str, port: int, now_ms: int) -> list[Effect]:

@@ -264,7 +264,7 @@ class BlockingTable:
     def serve(self) -> None:
         """Serve the clients blocked on keys that are ready. Call it between units of execution."""
         ready = self.ready
-        self._keyspace.now_ms = clock.unix_ms()  # A key may have expired during the transaction that filled it.
+        self._keyspace.renew_time()  # A key may have expired during the transaction that filled it.
         try:
             while ready:
                 for db_key in list(ready):  # Finding the first key of a dict is slow after many deletions.

@@ -91,6 +91,12 @@ class Statistics:
             count = self.errors_by_code.get(code, 0)
         self.errors_by_code[code] = count + 1
 
+    def stop_counting_error_codes(self) -> dict[bytes, int]:
+        """Count no codes until the next reset. Return the counts so far, which are no longer shown."""
+        counts, self.errors_by_code = self.errors_by_code, {}
+        self.counts_error_codes = False
+        return counts
+
     def time_iteration(self, elapsed_ns: int, commands: int) -> None:
         """Record the duration of one event-loop cycle: a reactor iteration or a cron run."""
         self.iterations_ns += elapsed_ns

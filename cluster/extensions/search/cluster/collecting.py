@@ -149,7 +149,7 @@ class _Collection:
         if server.scripting.is_busy or server.loader.is_loading or server.conditions.refuses_data:
             end(None)
             return
-        server.keyspace.now_ms = clock.unix_ms()
+        server.keyspace.renew_time()
         try:
             found = catalog.queries.start(
                 partial(answer, server, request), lambda: catalog.index_of(request.argv[1]), end

@@ -90,7 +90,7 @@ class HistoryTracker:
         stream, (data_set, changes) = self._stream, self.version
         name = f"{self._server.run_id} {stream.replid} {data_set}".encode()
         position = Span.exactly(hashlib.blake2b(name, digest_size=20).hexdigest(), changes)
-        stream.ancestors = with_ancestor(position, stream.ancestors)
+        stream.add_ancestor(position)
         return position
 
     def branch(self, position: Span | None = None) -> Span:
@@ -103,7 +103,7 @@ class HistoryTracker:
         self._branch = position or Span.exactly(stream.replid, stream.master_repl_offset)
         self._loaded_version, self._synced_version = self.version, None
         self._server.aof.marks.invalidate()
-        stream.ancestors = with_ancestor(self._branch, stream.ancestors)
+        stream.add_ancestor(self._branch)
         return self._branch
 
     def leave_branch(self) -> None:
@@ -138,8 +138,8 @@ class HistoryTracker:
 
     def _start_from(self, position: Position) -> None:
         self.loaded, self._loaded_version = position.history, self.version
-        self._stream.ancestors = position.history.ancestors
-        self._stream.data_source = position.data_source if self._server.loader.is_replica() else ""
+        self._stream.adopt_ancestors(position.history.ancestors)
+        self._stream.adopt_data_source(position.data_source if self._server.loader.is_replica() else "")
 
     def synced(self, position: Span | None, ancestors: tuple[Span, ...]) -> None:
         """Take the replication history of a full sync's snapshot. Its position holds until the next write.
@@ -147,13 +147,13 @@ class HistoryTracker:
         Suppose that master A restarts, syncs replica B under its new id, and crashes before its files name that id.
         If B reported the point of the sync as its position, it would seem to be ahead, and A would refill for nothing.
         """
-        self._stream.ancestors = ancestors
+        self._stream.adopt_ancestors(ancestors)
         self._synced_position, self._synced_version = position, self.version
 
     def forget(self) -> None:
         """Forget the replication history, because the node erases the data set and takes no other in its place."""
         self._loaded_version = self._synced_version = None
-        self._stream.ancestors = ()
+        self._stream.adopt_ancestors(())
         self._server.aof.marks.invalidate()
 
     # The append-only file -----------------------------------------------------------------------------------
@@ -163,9 +163,8 @@ class HistoryTracker:
         """What the append-only file has said at the start. It is read once."""
         server = self._server
         with contextlib.suppress(OSError):  # The load reports it.
-            position = server.aof.marks.ending = read_position(
-                aof_paths(server), base_fingerprint(server.aof.directory)
-            )
+            position = read_position(aof_paths(server), base_fingerprint(server.aof.directory))
+            server.aof.marks.file_was_read(position)
             return position if position.history.ancestors else Position(old_aof_record.read(server))
         return Position()
 

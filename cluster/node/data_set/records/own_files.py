@@ -77,7 +77,7 @@ class OwnFiles:
         if not files.is_aof and (position := parse_span(self._record.branch)) is not None:
             tracker.branch(position)
         if not files.is_aof and server.loader.is_replica() and self._record.data_source != NONE:
-            server.replication.state.data_source = self._record.data_source
+            server.replication.state.adopt_data_source(self._record.data_source)
         # Files without a position get one too, so that a replica can later prove that it descends from them.
         if not server.loader.is_replica() and (files.is_deliberate or tracker.present().position is None):
             self._branch()

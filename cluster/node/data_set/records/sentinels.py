@@ -29,14 +29,13 @@ class SentinelFailover:
 
     def note_start(self) -> None:
         """Refuse writes if this master was replaced."""
-        server, state = self._server, self._server.replication.state
+        server = self._server
         if server.cluster is not None:
             return
         if (successor := server.data.refill.successor) is not None and server.data.refill.replicas.was_monitored:
             text = "Refusing writes until the Sentinels make this server its replica."
             server.log.warning(f"{successor[0]}:{successor[1]} has been promoted. {text}")
-            state.is_superseded = True
-            server.conditions.refresh()
+            server.replication.mark_superseded(True)
             server.nursery.start_soon(self._await_demotion, successor)
 
     async def _await_demotion(self, successor: tuple[str, int]) -> None:
@@ -60,5 +59,4 @@ class SentinelFailover:
         server, state = self._server, self._server.replication.state
         if state.is_superseded:
             server.log.warning("This master was not demoted. Accepting writes.")
-            state.is_superseded = False
-            server.conditions.refresh()
+            server.replication.mark_superseded(False)

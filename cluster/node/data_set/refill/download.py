@@ -139,7 +139,7 @@ class _Copy:
             with self._attempt():
                 self._file.rename_to(settings.dbfilename)
         if self._file is None:
-            server.keyspace.dirty += 1  # For the save points.
+            server.keyspace.count_changes(1)  # For the save points.
 
     def discard(self) -> None:
         if self._file is not None:

@@ -63,7 +63,7 @@ class Refill:
         self.source_id = self.kept_path = ""
         self.successor: Address | None = None
         """Outside a cluster: a former replica that the start has found promoted."""
-        self.started_ms = self.redial_after_ms = clock.monotonic_ms()
+        self.started_ms = clock.monotonic_ms()
         self.has_missed_data = False
         """True if this master has started without data, although a replica may have had some."""
         self._callers: set[Address] = set()
