@@ -61,7 +61,8 @@ _RARE_MOMENTS: Final = (
     """,
     f"""
     # A member does not trust a file that is truncated.
-    set appendfsync always; {_MEMBERS}; kill member; tear-file member 1000
+    set appendfsync always; {_MEMBERS}; name replica0b =other; cut master other; burst 300 40; wait 300
+    partition master; kill member; tear-file member 1000; start member; wait 1800; expect member other not-leading
     """,
     """
     # A rewrite syncs the old file before the next one begins, and deletes it after the manifest has dropped it.

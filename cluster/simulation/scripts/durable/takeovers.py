@@ -54,7 +54,7 @@ _SPLITS: Final = (
     repair-network; expect node1 not-leading 3000""",
     f"""# A member with more data does not join a taker.
     partition node1; {_TAKE_OVER}; burst 300; expect node1 leading 2500
-    kill node0 node2; repair-network; start node0; wait 1800; start node2""",
+    kill node0 node2; repair-network; start node0; wait 1800; expect node0 not-in-sync; start node2""",
     """# A master that was removed while it was down gives up its slots.
     kill node0; expect-commits node1 node2 2500; send node1 node2 CLUSTER FORGET id:node0; wait 100
     start node0; wait 100; expect node0 not-master 1400; introduce node0""",
