@@ -381,24 +381,24 @@ def run_set_timeout(context: Context, arguments: argparse.Namespace) -> bool:
 
 @_runs("doctor")
 def run_doctor(context: Context, arguments: argparse.Namespace) -> bool:
-    from cluster.admin.inspection import doctor, doctor_notices
+    from cluster.admin.inspection import doctor
 
     if arguments.certificate_days < 0:
         raise UsageError("[ERR] The number of days cannot be negative.")
-    of_backup = []
+    backup = None
     if arguments.backup is not None:
-        from cluster.admin.continuous.health import point_age_s
+        from cluster.admin.continuous.health import read_health
 
-        of_backup = list(doctor_notices.stale_archive(arguments.backup, point_age_s(arguments.backup)))
+        backup = read_health(arguments.backup)
     try:
         view = _load(context, arguments)
     except NoClusterMode:
         link = context.connect(_contact(arguments))
         info = call_text(link, "INFO")
-        if not (info_field(info, "hashslot_version") or arguments.backup) or not info_field(info, "role"):
+        if not (info_field(info, "hashslot_version") or backup) or not info_field(info, "role"):
             raise
-        return doctor.run_standalone_doctor(context, link, info, of_backup)
-    return doctor.run_doctor(context, view, arguments.certificate_days, of_backup)
+        return doctor.run_standalone_doctor(context, link, info, backup)
+    return doctor.run_doctor(context, view, arguments.certificate_days, backup)
 
 
 @_runs("backup")

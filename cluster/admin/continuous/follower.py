@@ -21,7 +21,7 @@ from cluster.admin.backups.users import read_users_of
 from cluster.admin.cli_context import Context
 from cluster.admin.connection import Link, call, call_text, info_field
 from cluster.admin.continuous import unknown_commands
-from cluster.admin.continuous.archive import PointLog, WritableArchive
+from cluster.admin.continuous.archive import METRICS_NAME, PointLog, WritableArchive
 from cluster.admin.continuous.catalog import Base, Position, Segment
 from cluster.admin.continuous.health import metrics_text
 from cluster.admin.continuous.journal import Journal
@@ -378,8 +378,13 @@ class Follower:
         listening = (node.address for node in nodes if hashslot_release(node.info) >= (0, 10))
         self._survey.links.ask(listening, [("REPLCONF", "BACKUP-POINT", age_ms)])
         if self._reported_unix_ms and self._is_due("metrics", _METRICS_MS):
-            with contextlib.suppress(OSError):
+            try:
                 self._archive.write_metrics(metrics_text(self._reported_unix_ms))
+            except OSError as error:
+                text = f"Cannot write {METRICS_NAME} to {self._archive.path}: {error.strerror}."
+                self._journal.lasting("metrics", text, after_ms=0)
+            else:
+                self._journal.resolved("metrics", f"{METRICS_NAME} is written again.")
 
 
 def _index_commands(link: Link | None) -> list[list[bytes]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from cluster.admin.address import Address
 from cluster.admin.amounts import short_bytes
@@ -18,6 +18,9 @@ from cluster.admin.printable import printable_name
 from cluster.base.shell_commands import Placeholder, cli_command
 from cluster.store.acl.passwords import hash_password, matches
 from cluster.store.recovery import lost_writes_file
+
+if TYPE_CHECKING:
+    from cluster.admin.continuous.health import Health
 
 _LOSS_SHOWN_S: Final = 86_400
 _POINT_AGE_MAX_S: Final = 30
@@ -60,22 +63,34 @@ def failing_follower(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         node, off = told[0].node, ("REPLCONF", "BACKUP-POINT", "OFF")
         yield Finding(
             Severity.ERROR,
-            f"backup --follow is not running: {last}",
-            "start it again; if you have stopped it for good, clear this finding",
+            f"the continuous backup is not running: {last}",
+            "start backup --follow again; if you have stopped it for good, clear this finding",
             (cli_command("call", node.address, *off) if node.node_id else redis_cli(node.address, *off),),
         )
     elif not ages_s or min(ages_s) > _POINT_AGE_MAX_S:
         severity = Severity.ERROR if ages_s else Severity.WARNING
-        yield Finding(severity, f"backup --follow is behind: {last}", "its output names the cause")
+        yield Finding(
+            severity, f"the continuous backup is behind: {last}", "the output of backup --follow names the cause"
+        )
 
 
-def stale_archive(directory: str, age_s: int | None) -> Iterator[Finding]:
-    """Find a ``backup --follow`` that has ended or lags, from the age of the last restore point in its directory."""
-    advice = "start backup --follow again; if it is running, its output names the cause"
-    if age_s is None:
+def failing_archive(reports: Sequence[Diagnostics], health: Health | None) -> Iterator[Finding]:
+    """Find a directory of ``backup --follow`` that has no recent restore point, or has those of other servers."""
+    if health is None:
+        return
+    directory, age_s, shards = health
+    advice = "if backup --follow is running, its output names the cause; otherwise start it again"
+    replids = {report.text("master_replid") for report in reports} - {""}
+    if age_s is None or not shards:
         yield Finding(Severity.ERROR, f"{directory} has no restore point yet", advice)
     elif age_s > _POINT_AGE_MAX_S:
         yield Finding(Severity.ERROR, f"the last restore point in {directory} is {age_s} seconds old", advice)
+    elif replids and replids.isdisjoint(shard.replid for shard in shards):
+        yield Finding(
+            Severity.ERROR,
+            f"the last restore point in {directory} is of {shards[0].address}, whose replication id no node here has",
+            "check the directory and the address; after a failover or a restart, try again in a few seconds",
+        )
 
 
 def index_builds(reports: Sequence[Diagnostics]) -> Iterator[Finding]:

@@ -115,7 +115,7 @@ def test_doctor_reports_a_follower_that_has_died_until_it_is_switched_off(store:
         examined = hashslot_cli("doctor", master.address)
         master.call("REPLCONF", "BACKUP-POINT", "OFF")
 
-        assert (examined.returncode, "backup --follow is not running" in examined.stdout) == (1, True)
+        assert (examined.returncode, "the continuous backup is not running" in examined.stdout) == (1, True)
         assert hashslot_cli("doctor", master.address).returncode == 0
 
 
@@ -125,6 +125,10 @@ def test_doctor_with_the_directory_reports_an_old_restore_point_of_a_redis_serve
         metrics = store / "metrics.prom"
         eventually(metrics.exists, timeout=60)
         assert hashslot_cli("doctor", master.address, "--backup", str(store)).returncode == 0
+        with make_server("real") as other:
+            assert f"is of {master.address}" in hashslot_cli("doctor", other.address, "--backup", str(store)).stdout
+        metrics.with_name("metrics.prom.partial").mkdir()
+        follower.await_text("Cannot write metrics.prom")
         follower.kill9()
         metrics.write_text(metrics_text(now_ms() - 100_000))
 
