@@ -2,11 +2,12 @@
 
     python -m checks.follower_cost                           Redis as master and replica
     python -m checks.follower_cost --kind ours --writes 10000000
+    python -m checks.follower_cost --pipeline 1 --writes 100000
 
 A master has two replicas, of which the follower reads one. Both apply the same writes at the same time and on the same
 core, so a change in the machine's speed affects them alike. The master, the client and the follower use the other
-cores. Each write is a SET of one of 100,000 keys to 64 random hexadecimal digits, in pipelines of 1,000. Times are CPU
-seconds, user and system. The limit of the replay is for the compiled build, which HASHSLOT_PACKAGE selects.
+cores. Each write is a SET of one of 100,000 keys to 64 random hexadecimal digits. Times are user plus system CPU time.
+The limits are for the default pipelines, and the replay's is for the compiled build, which HASHSLOT_PACKAGE selects.
 """
 
 from __future__ import annotations
@@ -37,7 +38,6 @@ FOLLOWER_MB_MAX: Final = 60
 REPLAY_S_MAX: Final = 3.5
 REPLICA_SHARE_MAX: Final = 0.15
 _KEYS: Final = 100_000
-_PIPELINE: Final = 1000
 
 
 def _cpu_s(pid: int) -> float:
@@ -64,13 +64,14 @@ def _sharing_one_core(replicas: Sequence[Server], master: Server) -> Iterator[No
         os.sched_setaffinity(0, cores)
 
 
-def _replicas_s(master: Server, replicas: Sequence[Server], pipelines: Sequence[bytes], count: int) -> list[float]:
-    """Send the writes, and return the time that each replica has needed for them."""
+def _replicas_s(master: Server, replicas: Sequence[Server], writes: list[bytes], count: int, size: int) -> list[float]:
+    """Send the writes in pipelines of a size, and return the time that each replica has needed for them."""
+    pipelines = [b"".join(writes[start : start + size]) for start in range(0, _KEYS - size + 1, size)]
     before_s = [_cpu_s(replica.pid) for replica in replicas]
     with socket.create_connection(("127.0.0.1", master.port)) as sock, sock.makefile("rb") as replies:
-        for number in range(count // _PIPELINE):
+        for number in range(count // size):
             sock.sendall(pipelines[number % len(pipelines)])
-            assert replies.read(5 * _PIPELINE) == b"+OK\r\n" * _PIPELINE
+            assert replies.read(5 * size) == b"+OK\r\n" * size
     for replica in replicas:
         in_sync(master, replica)
     return [_cpu_s(replica.pid) - before for replica, before in zip(replicas, before_s, strict=True)]
@@ -96,11 +97,11 @@ def _replay_s(directory: Path) -> float:
 def main(argv: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--writes", type=int, default=1_000_000)
+    parser.add_argument("--pipeline", type=int, default=1000, help="the writes in each pipeline")
     parser.add_argument("--kind", default="real", choices=("ours", "real", "valkey-9.1"))
     options, rng = parser.parse_args(argv), random.Random(0)
     writes = [bulk_array([b"SET", b"key:%012d" % key, rng.randbytes(32).hex().encode()]) for key in range(_KEYS)]
     rng.shuffle(writes)
-    pipelines = [b"".join(writes[start : start + _PIPELINE]) for start in range(0, _KEYS, _PIPELINE)]
     directives: dict[str, Any] = {"repl_diskless_sync_delay": 0, "client_output_buffer_limit": "replica 0 0 0"}
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory())) / "continuous"
@@ -113,7 +114,7 @@ def main(argv: Sequence[str] | None = None) -> int:
             (followed,) = [replica for replica in replicas if "slave0" in replica.info("replication")]
             replicas.sort(key=lambda replica: replica is followed)
             start_s, began = _cpu_s(follower.process.pid), time.monotonic()
-            alone_s, followed_s = _replicas_s(master, replicas, pipelines, options.writes)
+            alone_s, followed_s = _replicas_s(master, replicas, writes, options.writes, options.pipeline)
             follower.await_point()
             follower_s, follower_mb = _cpu_s(follower.process.pid) - start_s, _peak_mb(follower.process.pid)
             elapsed_s = time.monotonic() - began
