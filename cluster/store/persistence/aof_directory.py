@@ -61,13 +61,10 @@ class AofDirectory:
     def create(self) -> None:
         """Create the directory if it does not exist. Raises OSError."""
         path = self.path("")
-        if not MACHINE.files.isdir(path):
+        if is_new := not MACHINE.files.isdir(path):
             MACHINE.files.mkdir(path, DATA_DIRECTORY_MODE)
-            try:
-                sync_directory(self.parent)
-            except OSError:
-                MACHINE.files.rmdir(path)  # Otherwise the next attempt would take its name for synced.
-                raise
+        if is_new or not self.manifest.files:  # An earlier attempt may have failed, or crashed, before this sync.
+            sync_directory(self.parent)
         self._note_unfinished()
 
     def sync(self) -> None:

@@ -320,12 +320,12 @@ def test_a_start_syncs_the_manifest_that_it_has_found(tmp_path: Path, monkeypatc
     assert opened(tmp_path).aof.write_error == errno.EIO
 
 
-def test_a_failed_fsync_of_a_new_aof_directory_is_repeated(tmp_path: Path) -> None:
-    """A power cut could remove the directory, with all files that were synced in it."""
-    bench = make(tmp_path)
-    with pytest.MonkeyPatch.context() as patch:
-        given_directories_that_fail_to_sync(patch)
-        for _attempt in range(2):
-            with pytest.raises(OSError, match="Input/output error"):
-                bench.aof.directory.create()
-            assert not os.path.exists(bench.aof.directory.path(""))
+def test_an_aof_directory_without_a_manifest_gets_its_name_synced(tmp_path: Path, monkeypatch) -> None:
+    """A failed or killed start has left it. A power cut could remove it, with all files that were synced in it."""
+    directory, synced = make(tmp_path).aof.directory, []
+    os.mkdir(directory.path(""))
+    monkeypatch.setattr("cluster.store.persistence.aof_directory.sync_directory", synced.append)
+
+    directory.create()
+
+    assert directory.parent in synced
