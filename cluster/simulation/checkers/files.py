@@ -177,11 +177,11 @@ class SnapshotBound:
             self.index = NO_GUARANTEE if is_temporary else self._state_history.last_index
 
     def lower_bound_at_start(self) -> int:
-        """Return the lower bound. There is none for a snapshot that was not loaded, or that a cache has set aside."""
+        """Return the lower bound. A snapshot has none if it is shared, was not loaded, or a cache has set it aside."""
         disk = self._node.disk
         file = disk.inode_at(f"{DIR}/{self._node.settings.dbfilename}")
         is_set_aside = file is None and disk.inode_at(f"{_SNAPSHOT}.outdated")
-        return NO_GUARANTEE if file in self._received or is_set_aside else self.index
+        return NO_GUARANTEE if file in self._received or is_set_aside or len(self._node.disk_users) > 1 else self.index
 
     def ended(self, *, is_graceful: bool) -> None:
         node, stopping = self._node, self._node.server.stopping

@@ -22,6 +22,8 @@ _LAGS: Final = (
     "add-proxy m; reset-links m every",
     "reset-links m bus|data",
     "slow-down 20|40",
+    "delay FAILOVER_AUTH_REQUEST|FAILOVER_AUTH_ACK 200..2500",
+    "send replicas-of-m CONFIG SET replica-priority 0|1|100; send r CONFIG SET replica-priority 50",
 )
 _ENDS: Final = (
     "kill m",
@@ -30,6 +32,8 @@ _ENDS: Final = (
     "crash-later m 0..12 process",
     "terminate m",
     "cut-power m",
+    f"{CRASH} r; erase r data; {CRASH} m; start r",
+    "terminate nodes; until nodes exit 3000; start-others m",
 )
 _ISOLATIONS: Final = (
     "partition|mute|freeze m",
@@ -53,7 +57,7 @@ def crashes(dice: Dice) -> Iterator[str]:
     yield dice.settings(dice.one(*("hashslot",) * 7, "redis"))
     yield f"{dice.one(*_TIMEOUTS)}; set cluster-blacklist-ttl 12"
     yield dice.maybe(0.3, "buffers 512", "load-time 100", "set cluster-crash-timeout 200")
-    yield dice.one("cluster 2 1 1", "cluster 2 1 1", "cluster 2 1 1", "cluster 3 1 1")
+    yield dice.one("cluster 2 1 1", "cluster 3 1 1")
     yield dice.replica_quorum("shard0")
     yield f"{dice.clients()}; call-operator"
     for _ in range(2):

@@ -11,7 +11,15 @@ from typing import Final
 from cluster.simulation.dense.dice import CRASH, DISKS, WRITES, Dice
 
 _POWER_CUT: Final = "cut-power|lose-unsynced"
-_LAGS: Final = ("cut m s", "freeze s", "hold-back m stream 20..200", f"{CRASH} s", "slow-disk r|s 10|60")
+_LAGS: Final = (
+    "cut m s",
+    "freeze s",
+    "hold-back m stream 20..200",
+    f"{CRASH} s",
+    "slow-disk r|s 10|60",
+    "misspell r|s APPEND",
+    "send r|s CONFIG SET replica-priority 0|1",
+)
 _OUTAGES: Final = (
     # The replicas can have a write that the master has sent, and not yet synced.
     f"slow-disk m 10|40; burst 200 20; until m unsynced 200; wait 0..10; {_POWER_CUT} m m|m|r|nodes",
@@ -22,6 +30,9 @@ _OUTAGES: Final = (
     f"{CRASH}|stop m",
     f"burst 300 30; partition|mute|freeze m; send r|s CLUSTER FAILOVER FORCE; wait 100..700; look m; {CRASH} r|s",
     f"burst 300 30; send r|s CLUSTER FAILOVER; wait 0..30; {CRASH} m|r|s",
+    "break-disk|fill-disk m|r; burst 300 30; wait 100..1500",
+    "terminate nodes; until nodes exit 3000; start-others m|r; wait 0..1500",
+    f"partition r; {WRITES}; send r CLUSTER FAILOVER TAKEOVER; until r leading 2300",
     "busy-script m|r 200|1500; burst 300 30; wait 100..1500",
     # Only r has the last writes, and it restarts while the master is out of reach.
     f"cut m s; {WRITES}; partition m; {CRASH}|stop r; start r; wait 1300",

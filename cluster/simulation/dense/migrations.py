@@ -25,8 +25,16 @@ _FAULTS: Final = (
     "hold-back m moves|stream 100..900",
     "busy-script m 100..900",
     "new-history m",
+    f"{CRASH} m; wait 0|200; start m; until m ready; wait 0..100; {CRASH} source|target",
 )
-_ATOMIC_FAULTS: Final = (*_FAULTS, "send r CLUSTER FAILOVER FORCE|TAKEOVER", "send source CLUSTER CANCELSLOTMIGRATIONS")
+_ATOMIC_FAULTS: Final = (
+    *_FAULTS,
+    "send r CLUSTER FAILOVER FORCE|TAKEOVER",
+    "send source CLUSTER CANCELSLOTMIGRATIONS",
+    "cut source target; wait 4000",  # Both sides stop waiting, and infer the outcome.
+    f"{CRASH} m; erase m data; start m",
+    "flush m",
+)
 
 
 def atomic_migrations(dice: Dice) -> Iterator[str]:

@@ -9,6 +9,7 @@ from cluster.simulation.dense.dice import CRASH, WRITES, Dice
 
 _SECOND_FAULTS: Final = (
     "cut first|second any-node",
+    "cut first second",
     "cut first any-node; cut second any-node any-node",
     "skew-links 50|200",
     "slow-down 20|150",
@@ -50,5 +51,6 @@ def _whole_shard(dice: Dice) -> Iterator[str]:
 
 def _switch(_dice: Dice) -> Iterator[str]:
     """Switch durable writes on while a replacement node joins."""
-    yield "switch-until-accepted m no; kill r; erase r; start r; until r in-sync 3000; partition r; switch m yes"
-    yield f"wait 100; {WRITES}; end-faults; switch-until-accepted m yes"
+    yield "switch-until-accepted m no; wait 0..200; kill r; erase r; start r; until r in-sync 3000; wait 0..150"
+    yield "partition|partition|freeze|kill r; wait 0..100; switch m yes"
+    yield f"wait 300; {WRITES}; end-faults; switch-until-accepted m yes"

@@ -7,12 +7,13 @@ from typing import Final
 
 from cluster.simulation.dense.dice import CRASH, DISKS, WRITES, Dice
 
+_CLUSTER: Final = "set cluster-node-timeout 3000; cluster 2 1 1"
 _SHAPES: Final = (
     *("servers 2",) * 4,
     "servers 3",
     "servers 3 chain",
     "servers 2; watch 1 down-after-milliseconds=3000",
-    "set cluster-node-timeout 3000; cluster 2 1 1",
+    _CLUSTER,
     "cluster 2",
 )
 _OPTIONS: Final = (
@@ -44,35 +45,77 @@ _REPLICA_FAULTS: Final = (
     f"{CRASH}|stop r",
     f"{CRASH}|stop r; start r; until r ready|in-sync",
     "new-history m; until r received|loading|in-sync 1200",
+    f"load-time r 100|600; send r SAVE; {CRASH} r; start r",
 )
 _EXIT: Final = "until m exit 1500; kill m"
 """A service manager kills a server that refuses to stop, as one with a full disk does."""
 _ENDS: Final = (*(f"{CRASH} m",) * 6, f"{CRASH} m r", f"terminate m; {_EXIT}", f"send m SHUTDOWN NOSAVE|SAVE; {_EXIT}")
-_LOST_FILES: Final = ("erase m data", "tear-file m 1..200", "put-back m folder|data")
+_LOST_FILES: Final = ("erase m data", "tear-file m 1..200", *("put-back m folder|data",) * 2)
 _SECOND_FAULTS: Final = (
     f"wait 0..30|0..150; {CRASH} m; start m",
     f"wait 0..30; {CRASH} r; wait 0|300; start r",
     "crash-later m 0..40 power|process; until m exit 300; start m",
     "wait 0..30; reset-links m data",
+    "slow-down 20; wait 0..150; partition|freeze|kill r; until m serving 12000",
     "wait 0..30; terminate m; until m exit; start m",
     # The replica returns only after the master has served without it.
     *(f"partition r; until m serving 12000; {WRITES}",) * 2,
 )
+_BEFORE_A_START: Final = (
+    "set m appendonly yes",
+    "set m appendonly yes|no",
+    "send m CONFIG SET appendonly yes|no; until m no-child 0|200; set m appendonly yes|no",
+    "send m SAVE",
+)
+"""The operator's changes that leave a server with two kinds of files, or with none of the kind that it is to load."""
 
 
 def restarts(dice: Dice) -> Iterator[str]:
-    return _disturbed_saves(dice) if dice.random() < 0.5 else _troubled_restarts(dice)
+    return dice.choices((_disturbed_saves, _disturbed_starts, _restores, _troubled_restarts), (4, 2, 1, 4))[0](dice)
+
+
+def _failing_calls(dice: Dice) -> str:
+    """Return the steps that let one of the master's next calls fail once or twice, or end its process there."""
+    failure = f"fail-call m {dice.one('write', 'write', 'sync', 'rename')} error {dice.choice((0, 1, 1, 2, 3))}"
+    return dice.one(failure, *(f"{failure}; {failure}",) * 2, "crash-later m 0..25 power|process", "")
 
 
 def _disturbed_saves(dice: Dice) -> Iterator[str]:
     """End the master in or soon after each of several saves, in which a call may fail once or twice."""
-    yield f"{dice.settings()}; servers 2; clients log; name node0 =m; {dice.maybe(0.5, *DISKS)}"
+    is_shared = not dice.has_aof and dice.random() < 0.35  # Two servers cannot append to one file.
+    yield f"{dice.settings()}; servers 2 {'one-directory' * is_shared}; clients log; name node0 =m"
+    yield dice.maybe(0.5, *DISKS)
     for _ in range(5):
-        failure = f"fail-call m {dice.one('write', 'write', 'sync', 'rename')} error {dice.choice((0, 1, 1, 2, 3))}"
-        yield dice.one(failure, *(f"{failure}; {failure}",) * 2, "crash-later m 0..25 power|process", "")
-        yield f"burst 30 15; {dice.save('m')}; until m child-end|no-child 200; burst 20 15"
-        yield dice.one("wait 0..20", "wait 10..20", "wait 15; until m failed-call 200", "wait 10..250")
+        yield dice.maybe(0.7 * is_shared, f"{WRITES}; {dice.save('node1')}; until node1 no-child 200")
+        yield f"{_failing_calls(dice)}; burst 30 15; {dice.save('m')}; until m child|child-end|no-child|no-child 200"
+        yield "burst 20 15"
+        yield dice.one("wait 0..20", "wait 10..20", *("wait 15; until m failed-call 200",) * 2, "wait 10..250")
         yield f"{CRASH} m; repair-disk m; start m; heal"
+
+
+def _disturbed_starts(dice: Dice) -> Iterator[str]:
+    """Switch the master's append-only file on or off, and let a call fail in the start that follows."""
+    yield f"{dice.settings()}; servers 1|1|2; clients log; name node0 =m; {dice.maybe(0.8, *DISKS)}"
+    for _ in range(5):
+        yield f"{WRITES}; {dice.one(*_BEFORE_A_START)}; {WRITES}; {CRASH}|stop m"
+        yield dice.maybe(0.8, *(f"fail-call m {call} error 0|0|0..8" for call in ("write", "sync", "sync", "rename")))
+        yield dice.maybe(0.2, "slow-disk m 5; start m; wait 0..10|0..40; kill m; repair-disk m")
+        yield f"start m; wait 0..20; repair-disk m; start m; until m serving; {WRITES}; {CRASH} m; heal"
+
+
+def _restores(dice: Dice) -> Iterator[str]:
+    """Let an operator go back to older files, or to none, beside a replica that has the later writes."""
+    yield f"{dice.settings()}; {dice.one('servers 2', 'servers 2', _CLUSTER)}; clients log"
+    for _ in range(3):
+        yield f"name master0 =m; name replica-of-m =r; {WRITES}"
+        yield dice.one(
+            "restore-snapshot|declare-restore m 0|200",
+            f"send m SAVE; {WRITES}; stop m NOSAVE; start m",
+            f"{dice.save('m')}; wait 0|30; copy-folder m; {WRITES}; {CRASH}|stop m; put-back m folder|data; start m",
+            f"lock-out|stop r; flush m; {dice.save('m')}; wait 0|30; {CRASH}|stop m; start m r; let-in r",
+        )
+        yield dice.maybe(0.4, f"wait 0..100; {CRASH} m; start m")
+        yield "heal"
 
 
 def _troubled_restarts(dice: Dice) -> Iterator[str]:

@@ -88,6 +88,9 @@ class Node(Host):
         """The number of internal errors that faults have caused in the latest process on purpose."""
         self.has_lost_proxy = False
         """True while a proxy that all connections pass has ended."""
+        self.config_path = CONFIG_PATH
+        self.disk_users = [self]
+        """The servers that run on this machine's disk, and so in one directory."""
         self._slowest_sync_ms = 0
         self._was_terminated_in_load = False
         self._written: Configuration = {}
@@ -99,13 +102,19 @@ class Node(Host):
         """The checker that receives this machine's events. A plain Rule in its place ignores them."""
         return self.world.checker
 
+    def share_disk_of(self, other: Node) -> None:
+        """Run on the disk and the power supply of another machine, as a second server of one computer does."""
+        self.disk, self.failing_calls, self.pids = other.disk, other.failing_calls, other.pids
+        self.config_path, self.disk_users = f"/etc/{self.name}.conf", other.disk_users
+        self.disk_users.append(self)
+
     # -- the process ----------------------------------------------------------------------------------
 
     def start(self) -> None:
         self._write_configuration()
         self.is_starting, self.has_started = True, False
         self.checker.before_start(self)
-        self.run(lambda: run_process(["redis-cluster-node", CONFIG_PATH, *self.arguments], self._take_server))
+        self.run(lambda: run_process(["redis-cluster-node", self.config_path, *self.arguments], self._take_server))
 
     def unread_directives(self) -> Configuration:
         """Return the directives that have changed since the last start."""
@@ -123,9 +132,10 @@ class Node(Host):
         """Append the operator's changes to the file, which the node may have rewritten. The last line counts."""
         if changed := self.unread_directives():
             text = config_text({"save": ""}) * ("save" in changed) + config_text(changed)  # Save points add up.
-            lines = (self.disk.read(CONFIG_PATH) or b"").splitlines(keepends=True)
+            lines = (self.disk.read(self.config_path) or b"").splitlines(keepends=True)
             users = tuple(f"{name} ".encode() for name in changed if name.startswith("user "))  # Each has one line.
-            self.disk.write(CONFIG_PATH, b"".join(line for line in lines if not line.startswith(users)) + text.encode())
+            kept = b"".join(line for line in lines if not line.startswith(users))
+            self.disk.write(self.config_path, kept + text.encode())
             self._written = self._wanted_directives()
 
     def start_when_down(self) -> None:
@@ -184,8 +194,9 @@ class Node(Host):
         self.checker.ended(self)
 
     def cut_power(self) -> None:
-        super().cut_power()
-        self.checker.lost_power(self)
+        for node in self.disk_users:
+            Host.cut_power(node)
+            node.checker.lost_power(node)
 
     # -- commands -------------------------------------------------------------------------------------
 

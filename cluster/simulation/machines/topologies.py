@@ -50,13 +50,18 @@ def start_cluster(world: World, shapes: Sequence[Shape]) -> None:
     _settle(world)
 
 
-def start_servers(world: World, count: int, *, as_chain: bool = False) -> None:
-    """Start a master without cluster mode and its replicas. In a chain, each replica follows the server before it."""
+def start_servers(world: World, count: int, form: str = "") -> None:
+    """Start a master without cluster mode and its replicas.
+
+    In a ``chain``, each replica follows the server before it. In ``one-directory``, all use the same files.
+    """
     for _ in range(count):
-        above = world.nodes[-1:] if as_chain else world.nodes[:1]
+        above = world.nodes[-1:] if form == "chain" else world.nodes[:1]
         node = world.new_node(cluster_enabled=False)
         if above:
             node.directives["replicaof"] = f"{above[0].ip} {PORT}"
+        if above and form == "one-directory":
+            node.share_disk_of(above[0])
         node.start()
     _settle(world)
 

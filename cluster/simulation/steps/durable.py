@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
@@ -13,8 +13,8 @@ from cluster.extensions.durability.members import ANSWER_MS_MAX
 from cluster.simulation.clients.connection import Reply
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.steps.flow import Steps, Wait
+from cluster.simulation.steps.network import change_stream
 from cluster.simulation.steps.processes import for_each
-from cluster.simulation.system.network import Endpoint
 from cluster.simulation.world import World
 
 HEARTBEAT_MS: Final = 700
@@ -122,19 +122,16 @@ def misspell(replica: Node, word: str) -> None:
 
     It waits while the replica is in no durable shard, because it would skip the command and diverge, as in Redis.
     """
-    network = replica.world.network
-    usual, is_due = network.tamper, True
+    is_due = True
 
-    def tamper(end: Endpoint, data: bytes) -> Iterable[tuple[bytes, int]]:
+    def change(data: bytes) -> bytes:
         nonlocal is_due
-        assert end.peer is not None and usual is not None
-        is_stream = end.port == PORT and not end.is_outbound and end.peer.host is replica
-        if is_due and is_stream and replica.is_durable and word.encode() in data:
+        if is_due and replica.is_durable and word.encode() in data:
             is_due, data = False, data.replace(word.encode(), f"{word[:-1]}_".encode(), 1)
             replica.expected_errors += 1
-        return usual(end, data)
+        return data
 
-    network.tamper = tamper
+    change_stream(replica, change)
 
 
 def forge_acks(world: World, nodes: list[Node], duration_ms: int) -> Iterator[Wait]:

@@ -49,6 +49,19 @@ def follow_latest(world: World, _nodes: list[Node]) -> Iterator[Wait]:
             _insist(node, "REPLICAOF", master.ip, PORT)
 
 
+def expect_lossless_failover(world: World, nodes: list[Node]) -> None:
+    """Wait for the end of a master's FAILOVER, and fail if it then follows a server that lacks one of its strings.
+
+    No client may write meanwhile.
+    """
+    sender = nodes[0]
+    held = {item: item.value_on(sender) for item in world.clients.items}
+    world.run_while(lambda: sender.replication.state.failover is not FailoverState.NONE, "FAILOVER has not ended")
+    for item, value in held.items():
+        if type(value) is bytes and item.value_on(sender.master) != value:
+            world.fail(f"{sender} has handed over to {sender.master}, which lacks a write of {item}")
+
+
 def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options: str) -> Iterator[Wait]:
     """Copy a master's dump.rdb, stop the master later, and start it from the copy. Expect the content of the copy.
 
@@ -97,6 +110,7 @@ STEPS: Final[Steps] = {
     "lock-out": for_each(lock_out),
     "let-in": for_each(let_in),
     "follow-latest": follow_latest,
+    "expect-lossless-failover": expect_lossless_failover,
     "restore-snapshot": restore_snapshot,
     "declare-restore": declare_restore,
 }

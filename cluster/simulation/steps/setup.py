@@ -25,8 +25,8 @@ def cluster(world: World, _nodes: list[Node], *shards: int | str) -> None:
 
 
 def servers(world: World, _nodes: list[Node], count: int, form: str = "") -> None:
-    """Start a master without cluster mode and its replicas, as a ``chain`` if that word follows."""
-    topologies.start_servers(world, count, as_chain=form == "chain")
+    """Start a master without cluster mode and its replicas, perhaps as a ``chain`` or in ``one-directory``."""
+    topologies.start_servers(world, count, form)
 
 
 def watch(world: World, _nodes: list[Node], count: int, *options: str) -> None:

@@ -118,6 +118,22 @@ MUTATIONS = [
         "test_durable_writes_do_not_begin_without_a_replica_that_is_joining_through_a_proxy",
     ),
     Mutation(
+        "replacement-promotes-itself",
+        "cluster/extensions/bootstrap/replacements.py",
+        "    if master.slots and not shard.is_durable:\n",
+        "    if False:\n",
+        "two replacement nodes take the same slots in a partial partition",
+        "dense-replacements",
+    ),
+    Mutation(
+        "first-history-not-in-aof",
+        "cluster/node/data_set/records/history_tracker.py",
+        "self._server.replication.feed.backlog is not None or bool(self.loaded.ancestors)",
+        "bool(self.loaded.ancestors)",
+        "after a power cut, a master's first append-only file has no history, so that it does not refill",
+        "dense-restarts",
+    ),
+    Mutation(
         "no-position-after-aof-error",
         "cluster/node/durable/adapter.py",
         "        self.engine.files.process_ends(with_cluster=with_cluster)\n",
@@ -136,11 +152,11 @@ MUTATIONS = [
     Mutation(
         "unsynced-aof-directory-stays",
         "cluster/store/persistence/aof_directory.py",
-        "MACHINE.files.rmdir(path)",
-        "pass",
+        "if is_new or not self.manifest.files:",
+        "if is_new:",
         "writes count as synced in a directory that a power cut can remove",
         "dense-restarts",
-        test="tests/store/persistence/test_aof_errors.py::test_a_failed_fsync_of_a_new_aof_directory_is_repeated",
+        test="tests/store/persistence/test_aof_errors.py::test_an_aof_directory_without_a_manifest_gets_its_name_synced",
     ),
     Mutation(
         "first-save-without-record",
