@@ -341,3 +341,14 @@ def test_manual_failover_timeout_is_five_seconds_regardless_of_the_node_timeout(
     bench.hear(bench.find("r"), MessageType.MFSTART)
 
     assert bench.state.manual.end_ms == bench.now_ms + 5000
+
+
+def test_second_mfstart_replaces_the_manual_failover_in_progress() -> None:
+    bench = EngineHarness(slots=third(0))
+    first, second = (bench.peer(letter, of=bench.myself) for letter in "rs")
+    bench.hear(first, MessageType.MFSTART)
+
+    effects = bench.hear(second, MessageType.MFSTART)
+
+    assert [type(effect) for effect in effects[:2]] == [UnpauseClients, PauseClients]
+    assert bench.state.manual.replica is second

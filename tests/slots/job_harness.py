@@ -8,7 +8,7 @@ from typing import Any
 from cluster.base.settings import Settings
 from cluster.slots.ledger import Entry, Phase
 from cluster.slots.migration_context import Master, MigrationContext
-from cluster.slots.migration_effects import Link, Log, Send
+from cluster.slots.migration_effects import AppendToLedger, Effect, Link, Log, Send
 from cluster.slots.shard_rules import ORDINARY
 from tests.slots.migration_harness import NAME, PEER, SLOTS, TIMEOUT_MS, Harness
 
@@ -27,6 +27,7 @@ class JobHarness(Harness):
         self.ctx.ledger.put(self.entry)
         self.logs: list[Log] = []
         self.messages: list[tuple[bytes, ...]] = []
+        self.effects: list[Effect] = []
 
     def skip_to(self, state: Any, phase: Phase) -> None:
         """Put the job into a later state, with the phase that the ledger has in it."""
@@ -53,8 +54,26 @@ class JobHarness(Harness):
         self._take_effects()
         return self.job.state
 
+    def trace(self, after_ms: int = 0) -> str:
+        """Advance once, and return a word for each effect since the last trace: a phase, a message or a log level."""
+        self.step(after_ms)
+        effects, self.effects = self.effects, []
+        return " ".join(map(_word, effects))
+
     def _take_effects(self) -> None:
+        self.effects += self.ctx.effects
         self.logs += [effect for effect in self.ctx.effects if isinstance(effect, Log)]
         self.messages += [effect.words for effect in self.ctx.effects if isinstance(effect, Send)]
         self.sent = [words[0] for words in self.messages]
         self.ctx.effects.clear()
+
+
+def _word(effect: Effect) -> str:
+    match effect:
+        case AppendToLedger(entry):
+            return entry.phase.value
+        case Send(_, words):
+            return words[0].decode()
+        case Log(level):
+            return level
+    return type(effect).__name__

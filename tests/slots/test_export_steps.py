@@ -7,12 +7,23 @@ from typing import Any
 import pytest
 
 from cluster.slots import migration_effects as wire
-from cluster.slots.exports import CANCELLED, CONNECT_MS, GRANT_MS, NOT_OWNED, RETRY_MS, Export, State
+from cluster.slots.exports import (
+    ATTEMPTS_MAX,
+    CANCELLED,
+    CONNECT_MS,
+    GRANT_MS,
+    NOT_OWNED,
+    PAUSE_MS,
+    RETRY_MS,
+    UNSENT_BYTES_MAX,
+    Export,
+    State,
+)
 from cluster.slots.ledger import Ledger, Phase
 from cluster.slots.migration_context import ACK_MS
 from cluster.slots.shard_rules import DURABLE
 from tests.slots.job_harness import JobHarness
-from tests.slots.migration_harness import DOUBT_MS, NAME, SLOTS, TIMEOUT_MS
+from tests.slots.migration_harness import DOUBT_MS, NAME, SILENCE_MS, SLOTS, TIMEOUT_MS
 
 HALF = 0b0100
 
@@ -290,3 +301,105 @@ def test_atomic_migration_from_a_durable_shard_does_not_end_until_replicas_ackno
     bench.step()
 
     assert not bench.job.is_over
+
+
+# -- the effects of whole runs --------------------------------------------------------------------
+
+
+def test_each_step_of_an_atomic_slot_export_has_its_effects_and_its_state() -> None:
+    bench = before_grant(State.CONNECTING)
+    job, bench.owners.epoch = bench.job, 7
+    assert (bench.trace(), job.problem, job.link.is_resumed) == ("exporting notice Connect", "", False)
+    link, job.problem = job.link, "earlier"
+    link.is_connected = True
+    assert bench.trace() == "ESTABLISH" and bench.messages[0][5:] == (
+        b"SLOTSRANGE",
+        b"2",
+        b"3",
+        b"KEYS",
+        b"0",
+        b"BYTES",
+        b"0",
+        b"DATABASES",
+        b"1",
+    )
+    link.reply = b"+OK"
+    assert bench.trace(5) == "ACK SendSnapshot"
+    assert (link.takes_data, job.copies, job.began_ms, job.problem) == (True, 1, bench.ctx.now_ms, "")
+    link.is_snapshot_sent = True
+    assert bench.trace() == "SNAPSHOT-EOF"
+    link.hear([wire.REQUEST_PAUSE])
+    assert (bench.trace(), link.takes_data, job.paused) == ("notice PAUSED", False, SLOTS)
+    link.hear([wire.REQUEST_FAILOVER])
+    assert (bench.trace(), job.entry.epoch, job.closed) == ("granted", 7, 0)
+    assert (bench.trace(5), bench.owners.own) == ("FAILOVER-GRANTED", 0)
+    for step_ms, closed in ((DOUBT_MS, SLOTS), (1, 0)):
+        bench.ctx.now_ms += step_ms
+        assert job.closed == closed
+    link.hear([wire.DONE])
+    bench.owners.epoch = 8
+    assert (bench.trace(), job.entry.epoch, job.is_over) == ("Close released", 8, False)
+    bench.ctx.deleted = HALF
+    assert bench.trace() == ""
+    bench.ctx.deleted = SLOTS
+    assert (bench.trace(), job.is_over) == ("success notice", True)
+
+
+@pytest.mark.parametrize(
+    ("state", "link", "limit_ms", "effects"),
+    [
+        (State.CONNECTING, {}, DOUBT_MS, "failed warning"),
+        (State.CONNECTING, {"sent_ms": 0}, CONNECT_MS, "Close"),
+        (State.WAITING_TO_PAUSE, {"unsent_bytes": UNSENT_BYTES_MAX + 1}, SILENCE_MS, "ABORT Close failed warning"),
+        (State.PAUSED, {"reply": b""}, PAUSE_MS, "ABORT Close exporting notice"),
+    ],
+)
+def test_atomic_slot_export_waits_exactly_until_the_limit_of_its_state(
+    state, link, limit_ms: int, effects: str
+) -> None:
+    bench = before_grant(state, **link)
+    bench.peer_is(is_working=bool(link))
+    bench.trace()
+    if state is State.WAITING_TO_PAUSE:
+        bench.job.link.heard_ms += limit_ms
+
+    assert [bench.trace(limit_ms), bench.trace(1)] == ["", effects]
+
+
+def test_retry_of_an_atomic_slot_export_waits_longer_after_each_snapshot_and_awaits_a_confirmation_again() -> None:
+    bench = after_grant(State.RESUMING)
+    job = bench.job
+    bench.peer_is(is_hashslot=False)
+    bench.owners.of_peer, job.copies = 0, ATTEMPTS_MAX - 1
+    assert [bench.trace(), bench.trace(GRANT_MS), bench.trace(1), bench.trace()] == ["", "", "granted", ""]
+    bench.peer_is()
+
+    assert (bench.trace(), job.problem) == ("exporting notice", "The target has not claimed the slots")
+    assert len(job.entry.attempt) == 40 and job.entry.attempt != NAME
+    assert [bench.trace(RETRY_MS * job.copies - 1), bench.trace(1)] == ["", "Connect"]
+
+
+def test_source_that_loses_its_link_after_the_grant_asks_again_after_a_pause_and_warns_of_lost_keys() -> None:
+    bench = after_grant(State.GRANTED, lost="gone")
+    assert [bench.trace(), bench.trace(RETRY_MS - 1), bench.trace(1)] == ["Close", "", "Connect"]
+    link = bench.job.link
+    link.is_connected = True
+    assert bench.trace() == "RESUME" and link.is_resumed
+    link.reply = b"+OK"
+    link.hear([wire.DONE, wire.KEYS_LOST])
+
+    assert [bench.trace(), bench.trace()] == ["", "Close released warning"]
+
+
+def test_source_closes_its_link_before_it_takes_the_slots_back_and_gives_up_if_the_target_has_left() -> None:
+    bench = after_grant(State.GRANTED, messages={wire.UNKNOWN})
+    assert [bench.trace(), bench.trace(), bench.owners.own] == ["granted", "Close", SLOTS]
+
+    bench = after_grant(State.RESUMING)
+    bench.owners.master = None
+    assert [bench.trace(TIMEOUT_MS + 1), *(bench.trace() for _ in range(3))] == [
+        "granted",
+        "",
+        "exporting notice",
+        "failed warning",
+    ]

@@ -8,8 +8,9 @@ import pytest
 
 from cluster.slots import migration_effects as wire
 from cluster.slots.grant_inference import UNCLAIMED_MS
-from cluster.slots.imports import Import, State
+from cluster.slots.imports import FRESH_MS, Import, State
 from cluster.slots.ledger import Ledger, Peer, Phase
+from cluster.slots.migration_context import ACK_MS
 from tests.slots.job_harness import JobHarness
 from tests.slots.migration_harness import DOUBT_MS, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS
 
@@ -251,3 +252,84 @@ def test_syncslots_resume_is_answered_with_success_for_a_finished_import_even_if
     bench.step()
 
     assert bench.sent == [wire.DONE]
+
+
+# -- the effects of whole runs --------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("delay_ms", [FRESH_MS, FRESH_MS + 1])
+def test_each_step_of_an_atomic_slot_import_has_its_effects_and_a_late_grant_is_confirmed_first(delay_ms: int) -> None:
+    bench = linked(State.RECEIVING)
+    job, link = bench.job, bench.job.link
+    assert (bench.trace(), link.takes_data) == ("importing notice", True)
+    assert bench.trace(ACK_MS) == "ACK"
+    link.hear([wire.SNAPSHOT_EOF])
+    assert bench.trace() == "REQUEST-PAUSE"
+    link.hear([wire.PAUSED])
+    assert (bench.trace(), link.takes_data) == ("complete", False)
+    assert bench.trace() == "REQUEST-FAILOVER"
+    link.hear([wire.FAILOVER_GRANTED])
+    assert bench.trace(delay_ms) == ""
+    if delay_ms > FRESH_MS:
+        assert [bench.trace(), bench.owners.own, bench.trace()] == ["complete", 0, ""]
+    assert bench.owners.own == SLOTS
+    assert [bench.trace(), bench.trace(), job.is_over] == ["success notice", "DONE Close", True]
+
+
+@pytest.mark.parametrize(
+    ("phase", "own", "effects", "slots"),
+    [
+        (Phase.IMPORTING, 0, "discarded warning", SLOTS),
+        (Phase.IMPORTING, HALF, "discarded warning", SLOTS - HALF),
+        (Phase.DISCARDED, SLOTS, "failed warning", SLOTS),
+    ],
+)
+def test_interrupted_import_is_ended_in_the_ledger_with_a_warning(phase: Phase, own: int, effects: str, slots) -> None:
+    bench = found(phase, own)
+
+    assert (bench.trace(), bench.job.entry.slots) == (effects, slots)
+
+
+def test_import_that_loses_its_keys_or_a_claimed_slot_closes_its_link_and_does_not_claim_again() -> None:
+    bench = linked(State.CONFIRMING)
+    bench.ctx.effects.clear()
+    bench.job.lose_keys()
+    assert bench.job.state is State.DENYING and bench.trace() == "Close failed"
+
+    bench = linked(State.CLAIMED, own=HALF)
+    bench.ctx.effects.clear()
+    bench.job.resume(bench.new_link())
+    assert [bench.trace() for _ in range(3)] == ["Close Close", "", ""] and bench.owners.own == HALF
+
+    bench.job.resume(bench.new_link())
+    assert [bench.trace(), bench.trace(), bench.owners.own] == ["complete", "", SLOTS]
+
+
+@pytest.mark.parametrize(
+    ("keys", "has_only_new_keys", "effects", "own"),
+    [
+        (0, True, ["UNKNOWN Close"], 0),
+        (1, False, ["discarded", ""], SLOTS),
+        (1, True, ["warning", "DONE Close"], SLOTS),
+    ],
+)
+def test_denied_import_gives_up_its_slots_only_once_they_are_empty(keys, has_only_new_keys, effects, own: int) -> None:
+    bench = found(Phase.FAILED, own=SLOTS)
+    bench.keys, bench.job.has_only_new_keys = keys, has_only_new_keys
+    bench.job.resume(bench.new_link())
+
+    assert ([bench.trace() for _ in effects], bench.owners.own) == (effects, own)
+
+
+@pytest.mark.parametrize(("of_peer", "result"), [(SLOTS, State.DELETING), (0, State.CLAIMED)])
+def test_import_in_doubt_decides_by_claims_only_after_the_source_has_worked_for_long(
+    of_peer: int, result: State
+) -> None:
+    bench = found(Phase.COMPLETE)
+    bench.owners.of_peer = of_peer
+    bench.peer_is(is_working=False)
+    bench.step()
+    bench.step(500)
+    bench.peer_is()
+
+    assert [bench.step(DOUBT_MS), bench.step(1)] == [State.IN_DOUBT, result]

@@ -6,6 +6,7 @@ from urllib.parse import quote
 
 import pytest
 
+from cluster.base.errors import CommandError
 from cluster.slots.ledger import ENDED_MAX, Entry, Ledger, Phase, format_entry
 from cluster.slots.migration_effects import UNKNOWN, Log, Restrict
 from tests.slots.migration_harness import DOUBT_MS, NAME, PEER, SLOTS, TIMEOUT_MS, Harness
@@ -205,3 +206,40 @@ def test_target_restarted_from_an_old_snapshot_keeps_the_imported_keys_if_one_sl
     bench.run(DOUBT_MS + 1)
 
     assert (bench.phase, bench.owners.own, bench.engine.restriction.obsolete) == (Phase.DISCARDED, 0b0100, 0b1000)
+
+
+@pytest.mark.parametrize("work", ["outdated", "claims", "grants", "departed"])
+def test_engine_is_busy_with_any_one_difference_between_the_files_and_nodes_conf(work: str) -> None:
+    bench = Harness()
+    bench.engine.files_loaded()
+    files, entry = bench.engine._stale_files, Entry(NAME, False, Phase.COMPLETE, SLOTS, PEER, 0)
+    assert not bench.engine.is_busy
+
+    files.outdated, files.claims = SLOTS * (work == "outdated"), {NAME: entry} if work == "claims" else {}
+    bench.owners.recorded, bench.owners.recorded_grants = SLOTS * (work == "departed"), "x" * (work == "grants")
+
+    assert bench.engine.is_busy
+
+
+def test_outdated_keys_stay_hidden_while_the_master_may_not_write() -> None:
+    bench = restarted()
+    bench.engine.files_loaded()
+    bench.is_paused = True
+
+    bench.run()
+
+    assert (bench.stream, bench.engine.restriction) == ([], Restrict(hidden=SLOTS))
+    bench.is_paused = False
+    bench.run()
+    assert len(bench.stream[0].name) == 40 and bench.stream[0].phase is Phase.RELEASED
+
+
+def test_migrateslots_is_refused_for_a_slot_whose_imported_keys_the_files_lack() -> None:
+    bench = Harness(0b1110)
+    bench.owners.recorded_grants = quote(format_entry(Entry(NAME, False, Phase.COMPLETE, SLOTS, PEER, 0)))
+    bench.engine.files_loaded()
+
+    for slots, lowest in ((0b0100, 2), (0b1010, 3)):
+        with pytest.raises(CommandError, match=f"already migrating slot {lowest}"):
+            bench.engine.start([(slots, PEER.node_id)], bench.now_ms)
+    bench.engine.start([(0b0010, PEER.node_id)], bench.now_ms)

@@ -7,10 +7,12 @@ from typing import Any
 
 import pytest
 
+from cluster.extensions.bootstrap import table
 from cluster.extensions.bootstrap.node_info import NodeInfo, Stage
 from cluster.extensions.bootstrap.reconciler import FORGOTTEN, HEARING_MS, TURN_MS, Reconciler
 from cluster.extensions.bootstrap.waiting import LOST_MASTERS
 from cluster.gossip.effects import OpenLink
+from cluster.gossip.engine_context import SAVE, SAVE_UPDATE, SAVE_UPDATE_FSYNC
 from cluster.gossip.extensions.own_address import CONFIRMATION_MS
 from cluster.gossip.nodes import Condition, NodeFlags
 from cluster.gossip.state import Todo
@@ -595,3 +597,52 @@ def test_a_node_info_from_before_the_join_does_not_show_that_this_node_was_remov
     reason = reconciler.advance(view_of(answer(member("a"), node.now_ms - age_ms)))
 
     assert (reconciler.record.stage, "have removed this node" in reason) == (Stage.MEMBER, not age_ms)
+
+
+# -- what is saved --------------------------------------------------------------------------------
+
+
+def test_a_changed_record_is_synced_and_a_changed_hold_updates_the_cluster_state(node: NodeHarness) -> None:
+    node.state.todo = Todo(0)
+    reconciler = node.reconciler(stage=Stage.JOINING)
+    assert node.state.todo == SAVE_UPDATE
+
+    reconciler.record.stage = Stage.MEMBER
+    reconciler.save()
+    assert node.state.todo == SAVE_UPDATE_FSYNC and not node.state.is_held
+
+
+def test_the_record_has_the_shard_of_each_node_with_an_entry(node: NodeHarness) -> None:
+    master = node.peer("a", slots=[1])
+    node.peer("b", of=master)
+    reconciler = node.reconciler("abz")
+
+    reconciler.advance(view_of())
+
+    shard_id = table.shard_of(node.ctx, reconciler.record, master)
+    assert reconciler.record.shards == {A: shard_id, B: shard_id}
+
+
+def test_a_replaced_node_is_marked_at_once_and_after_a_restart_and_its_removal_is_synced(node: NodeHarness) -> None:
+    first, second, _ = node.peer("a", slots=[1]), node.peer("b", slots=[2]), node.heard("c")
+    reconciler = node.reconciler(gone=[B])
+    reconciler.advance(view_of())
+    assert (first.has_lost_disk, second.has_lost_disk) == (False, True)
+
+    show(node, reconciler, member("c", knows=ME, gone=(A,)))
+    assert first.has_lost_disk and reconciler.record.gone == [B, A]
+
+    node.state.assign_slots(first.slot_bits, second)
+    node.state.todo = Todo(0)
+    reconciler.advance(view_of())
+    assert A not in node.state.nodes and A in node.state.forgotten and "forgetting node" in node.logs()[0]
+    assert node.state.todo & SAVE_UPDATE_FSYNC == SAVE_UPDATE_FSYNC
+
+
+def test_the_address_that_a_node_has_lost_is_saved_and_its_link_closed(node: NodeHarness) -> None:
+    peer, reconciler = node.peer("a"), node.reconciler("a")
+    node.state.todo = Todo(0)
+
+    show(node, reconciler, empty("z"), "a")
+
+    assert node.state.todo & SAVE and peer.link is None

@@ -276,3 +276,40 @@ def test_a_replica_counts_again_when_the_master_echoes_its_greeting(given: str) 
     (greeting,) = node.ack_words()
     node.receive(rest=f"{config} {greeting}")
     assert node.ack_words()[0] == ME
+
+
+def test_a_new_term_forgets_the_progress_the_lease_and_the_partition_of_the_last_one() -> None:
+    master = Master()
+    commits = master.commits
+    master.ack(awaited=1)
+    master.append(written=1)
+    commits.partitioned_ms = START_MS + 1
+    assert commits.has_majority_since(START_MS) and not commits.has_majority_since(START_MS + 1)
+
+    commits.begin_term()
+
+    assert (commits.progress, commits.committed, commits.answered_ms, commits.partitioned_ms) == ({}, 0, 0, 0)
+    assert master.shard.position == (TERM, 0) and not commits.has_majority_since(0)
+    commits.append_marker(master.now_ms)
+    assert not commits.expects_ack(master.now_ms)
+    master.ack()
+    assert commits.committed == 0 and not commits.is_marker_due
+
+
+def test_a_marker_of_another_shard_gives_no_position_and_no_sign_of_life() -> None:
+    member = Member()
+
+    member.receive(rest=format_shard_config(SHARD_CONFIG._replace(shard_id=node_id("2"), position=LATER)))
+
+    assert (member.shard.position, member.shard.shard_config, member.shard.heard_ms) == (POSITION, SHARD_CONFIG, 0)
+
+
+def test_a_new_data_set_forgets_what_the_markers_have_committed() -> None:
+    member = Member()
+    member.receive()
+    member.commits.request_commit(member.now_ms)
+
+    member.commits.forget_markers()
+
+    assert (member.commits.committed, member.commits.marked_ms, member.ack_words()[-1]) == (0, 0, "0")
+    assert member.commits.needed_index() == 7

@@ -21,8 +21,11 @@ from cluster.extensions.durability.election import (
 )
 from cluster.extensions.durability.records import FenceReason, MessageKind
 from cluster.gossip.effects import DeleteKeysInSlots, StartReplication, StopReplication
+from cluster.gossip.engine_context import SAVE_FSYNC, SAVE_UPDATE_FSYNC
 from cluster.gossip.extensions.causes import Cause, Loss
-from cluster.gossip.nodes import Condition, Node, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Condition, Node, NodeFlags
+from cluster.gossip.state import NOTHING_TO_DO
+from cluster.gossip.wire.messages import MessageType
 from cluster.store.replication.state import LinkState, MasterClient, Transfer
 from tests.extensions.durability.member_harness import (
     EARLIER,
@@ -36,7 +39,7 @@ from tests.extensions.durability.member_harness import (
     note,
     notes,
 )
-from tests.support.engines import START_MS, TIMEOUT_MS, logged, node_id, of_kind
+from tests.support.engines import START_MS, TIMEOUT_MS, logged, node_id, of_kind, receivers
 from tests.support.situations import Situations, arrange
 
 SITUATIONS: Situations = {
@@ -123,10 +126,10 @@ class Member(MemberHarness):
         handlers.get(kind, self.election.on_answer)(sender, note(kind, **fields))
         return self.sent()
 
-    def campaign(self) -> bool:
+    def campaign(self, term: int = TERM) -> bool:
         """Run a PreVote that ``b`` grants, and return whether this node requests votes."""
         self.advance()
-        return MessageKind.REQUEST_VOTE in self.receive(self.b, MessageKind.PRE_VOTE_RESPONSE)
+        return MessageKind.REQUEST_VOTE in self.receive(self.b, MessageKind.PRE_VOTE_RESPONSE, term=term)
 
 
 @pytest.mark.parametrize(
@@ -490,3 +493,90 @@ def test_a_candidate_waits_only_for_a_preferred_replica_that_can_win(given: str,
     member.election.on_answer(member.find(granting), note(MessageKind.PRE_VOTE_RESPONSE))
 
     assert member.shard.term == TERM + stands
+
+
+def is_saved(node: Member) -> bool:
+    """Return whether nodes.conf gets the present term and vote before the next message, and forget that."""
+    todo, node.state.todo = node.state.todo, NOTHING_TO_DO
+    _, term, _, voted_for, *_ = node.state.durable_record.split(";")
+    return todo & SAVE_FSYNC == SAVE_FSYNC and (int(term), voted_for) == (node.shard.term, node.shard.voted_for)
+
+
+def test_a_vote_is_saved_before_each_message_that_depends_on_it_and_logged_once() -> None:
+    voter, candidate = Member(), Member()
+    for lines in ([f"Durable shard: voting for {B} in term {TERM}."], []):
+        voter.election.on_request(voter.b, note(MessageKind.REQUEST_VOTE))
+        assert is_saved(voter) and voter.shard.voted_for == B and logged(voter.take()) == lines
+
+    candidate.advance()
+    candidate.election.on_answer(candidate.b, note(MessageKind.PRE_VOTE_RESPONSE))
+    assert is_saved(candidate) and (candidate.shard.term, candidate.shard.voted_for) == (TERM + 1, ME)
+    assert "asking for votes" in logged(candidate.take())[0]
+    assert candidate.advance(REPEAT_MS) == {MessageKind.REQUEST_VOTE} and is_saved(candidate)
+
+
+@pytest.mark.parametrize("given", ["", "promised"])
+def test_a_member_that_is_asked_for_its_vote_gives_up_its_own_pre_vote(given: str) -> None:
+    node = Member(given)
+    node.advance()
+    node.receive(node.a, MessageKind.REQUEST_VOTE)
+
+    assert not node.receive(node.b, MessageKind.PRE_VOTE_RESPONSE)
+    assert not node.advance(ELECTION_TIMEOUT_MS - 1)
+
+
+def test_the_election_timeout_grows_up_to_the_node_timeout_and_begins_anew_when_a_master_is_heard() -> None:
+    node, ranges = Member(), []
+    node.rng.randrange = lambda stop: ranges.append(stop) or 7
+    for wait_ms in (ELECTION_TIMEOUT_MS, 2 * ELECTION_TIMEOUT_MS, TIMEOUT_MS):
+        assert node.campaign(node.shard.term) and ranges.pop() == wait_ms
+        assert node.advance(wait_ms + 6) == {MessageKind.REQUEST_VOTE}
+        node.wait(REPEAT_MS)
+    node.campaign(node.shard.term)
+
+    node.shard.heard_ms = node.now_ms
+    node.advance()
+    assert not node.receive(node.b, MessageKind.VOTE, term=node.shard.term) and not node.shard.leads
+    node.shard.heard_ms = 0
+    node.wait(REPEAT_MS)
+    assert node.campaign(node.shard.term) and ranges.pop() == ELECTION_TIMEOUT_MS
+
+
+@pytest.mark.parametrize(
+    "given", ["sole manual long_resigned returned unconfirmed committed", "takeover takeover_allowed fenced"]
+)
+def test_the_winner_begins_its_term_claims_the_slots_under_a_new_epoch_and_tells_all_nodes(given: str) -> None:
+    node, promotions = Member(given), []
+    shard, epoch = node.shard, node.state.current_epoch
+    node.settings.cluster_require_full_coverage = False
+    node.ctx.hooks.on_promotion.append(lambda: promotions.append(1))
+    node.state.health_clock.evidence_since_ms, shard.yields_to_successors = 1, True
+
+    node.election.advance()
+
+    effects = node.take()
+    assert node.state.todo & SAVE_UPDATE_FSYNC == SAVE_UPDATE_FSYNC and is_saved(node)
+    assert (shard.term, shard.voted_for, shard.position, node.commits.committed) == (TERM + 1, ME, (TERM + 1, 0), 0)
+    assert shard.leads and shard.is_confirmed_by_master and promotions == [1]
+    assert not (shard.is_stepping_down or shard.yields_to_successors or shard.returned_ms or shard.fence_reason)
+    assert (node.myself.config_epoch, node.myself.slot_count, node.state.health) == (epoch + 1, 1, ClusterHealth.OK)
+    assert not (node.state.manual.can_start or node.state.manual.accepts_loss or shard.is_new)
+    assert receivers(effects, MessageType.PONG) == {node.a, node.b}
+    assert f"Durable shard: I am the master of term {TERM + 1}." in logged(effects)
+
+
+def test_a_winner_tells_all_nodes_also_if_the_cluster_state_stays_the_same() -> None:
+    node = Member("sole")
+    node.election.advance()
+
+    assert receivers(node.take(), MessageType.PONG) == {node.a, node.b}
+
+
+def test_a_member_follows_a_new_master_that_it_has_known_as_a_replica() -> None:
+    node = Member("returned")
+
+    node.election.on_lead(node.b, note(MessageKind.LEADER, replid="new", flag=True), 0)
+
+    assert node.b.is_master and node.myself.master is node.b
+    assert (node.shard.heard_ms, node.shard.returned_ms, node.stream.required_replid) == (START_MS, 0, "new")
+    assert node.stream.resume_points.master_is_restarted

@@ -20,7 +20,7 @@ from cluster.failover.shutdowns.shutdown_delay import (
 )
 from cluster.gossip.nodes import ClusterHealth
 from cluster.gossip.wire.messages import MessageFlags, MessageType
-from tests.support.engines import MY_ID, EngineHarness, logged, node_id, sent, third
+from tests.support.engines import MY_ID, EngineHarness, logged, node_id, receivers, sent, third
 
 LIMIT_S = 60
 
@@ -213,3 +213,18 @@ def test_replica_delays_its_exit_in_a_cluster_shutdown_until_it_has_its_masters_
 
     bench.data.offset = 101
     assert bench.reason() == ""
+
+
+def test_waiting_node_pings_its_partners_logs_each_new_reason_once_and_withdraws_its_flag_when_it_gives_up() -> None:
+    bench = Harness("r")
+    bench.change("r", repl_offset=99)
+    bench.do([])
+
+    assert bench.reason() == bench.reason() == LAST_COPY
+    effects = bench.do([])
+    assert receivers(effects, MessageType.PING) == {bench.find("r")} and len(logged(effects)) == 1
+
+    bench.wait.give_up()
+    assert {MessageFlags.WAITS_TO_STOP in pong.header.mflags for pong in sent(bench.do([]), MessageType.PONG)} == {
+        False
+    }

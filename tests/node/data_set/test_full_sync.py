@@ -173,6 +173,16 @@ def test_master_that_knows_only_sync_has_no_history(home: Home, offset: int, anc
     assert old.master_history == ReplicationHistory(None, ancestors)
 
 
+def test_full_sync_decides_once_however_long_its_snapshot_is(home: Home) -> None:
+    calls = calls_of(home.create(OWN), "data.erase_guard.begin_safety_snapshot")
+    old = OldData(home.server, ("h", 2), Span.exactly(B, 60), None)
+
+    for _ in range(2):
+        home.run(old.note_data, snapshot("k", BEHIND).ljust(HEAD_BYTES + 1))
+
+    assert len(calls) == 1
+
+
 def test_safety_snapshot_begins_with_the_head_of_the_transfer_and_the_load_waits_for_its_end(home: Home) -> None:
     server = home.create(OWN, keys="k")
     calls, signs = calls_of(server, "data.discarded_files.keep"), []

@@ -66,3 +66,13 @@ def test_start_from_an_aof_that_was_turned_on_at_run_time_locks_it_and_lets_the_
         server.data.source is Source.AOF and server.replication.has_keys() and home.logged("although appendonly is no")
     )
     assert (calls, server.keyspace.dirty) == ([("claim_aof",), ("aof_turned_off",), ("release_aof",)], dirty + 1)
+
+
+def test_load_of_a_snapshot_reports_its_size_and_its_progress(home: Home) -> None:
+    (home.path / "dump.rdb").write_bytes(content := snapshot("k"))
+    server = home.create({"loader.end_loading()": None})
+
+    home.run(start.load, server, lambda: None)
+
+    assert server.loader.is_loading
+    assert server.loader.progress.total_bytes == server.loader.progress.loaded_bytes == len(content)

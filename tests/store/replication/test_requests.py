@@ -137,3 +137,15 @@ def test_master_that_started_empty_refuses_a_replica_whose_keys_did_not_come_fro
 )
 def test_standalone_replica_with_keys_asks_for_protection_from_an_empty_master(facts: Facts, capabilities) -> None:
     assert Called({"server_view.keys_exist": True}, facts).replication.guard.capabilities() == capabilities
+
+
+@pytest.mark.parametrize(("port", "refusal"), [(7001, b""), (0, RESTARTED_EMPTY)])
+def test_master_that_started_empty_remembers_a_replica_that_it_has_served_by_its_address(port: int, refusal) -> None:
+    world = Called({"announced.listening_port": port})
+    world.replication.guard.data_loaded(NO_FILES, world.now_ms)
+
+    for has_data in (False, True):
+        world.announced.has_data = has_data
+        world.input(requests.examine, world.replication, world.caller, OLD, 1)
+
+    assert world.announced.refusal == refusal

@@ -224,3 +224,18 @@ def test_unfinished_refills_count_once_for_each_start_until_one_finishes(home: H
 
     replicas.note_refill(is_finished=True)
     assert listed(home) == "0"
+
+
+@pytest.mark.parametrize("facts", [{}, REPLICA], ids=rows)
+def test_cluster_master_rules_out_a_replica_that_never_connects_and_a_replica_rules_out_none(home: Home, facts) -> None:
+    replicas, cluster = master(home, facts, {"data.history_tracker.present()": history((B, 5))}), home.join()
+    cluster.peer("r", of=cluster.myself)
+    home.server.replication.state.master_host = None
+    replicas.tick()
+    given(home.server, facts)
+
+    for _ in range(2):
+        replicas.tick()
+        home.clock.pass_ms(stale_after_ms(home.server.settings) + 1)
+
+    assert listed(home) == ("" if facts else "0 B:5:5")

@@ -276,3 +276,14 @@ def test_config_set_dir_begins_a_record_that_counts_the_snapshot_there_as_own(ho
 
     home.server.saving.save()
     assert (record(home, "new/dump.rdb").save_number, record(home).save_number) == (2, 1)
+
+
+def test_recorded_end_of_an_aof_without_a_completed_fsync_is_the_beginning_of_its_incr_file(home: Home) -> None:
+    server = home.start(appendonly=True)
+    server.replication.feed.create_backlog()
+    given(server.aof, {"position": 5, "incr_size": 50, "has_synced": lambda asked: asked < 5})
+
+    for _ in range(2):  # The first one creates the record.
+        server.data.own_files.tick()
+
+    assert record(home).synced_aof_end == "1.1.0"

@@ -147,3 +147,14 @@ def test_a_directory_that_an_operator_has_replaced_by_a_link_loses_only_that_lin
     remove(str(link))
 
     assert [path.name for path in sorted(tmp_path.rglob("*"))] == ["archive", "appendonly.aof.manifest"]
+
+
+def test_removal_of_a_safety_snapshot_takes_its_note_and_its_unfinished_part(tmp_path: Path) -> None:
+    path = tmp_path / new_name(0, 7000, ".aof")
+    path.mkdir()
+    for name in (f"{path}/base", f"{path}.note", f"{path}.part"):
+        Path(name).touch()
+
+    remove(str(path))
+
+    assert not list(tmp_path.iterdir())
