@@ -10,7 +10,7 @@ import time
 import traceback
 from typing import Final
 
-from checks.containers import clusters, commands, full_shard, guide, limits, random_ports
+from checks.containers import backup, clusters, commands, full_shard, guide, limits, random_ports
 from checks.containers.workspace import COMPOSE, docker, workspace
 from checks.images.engines import IMAGES, TAG, Docker, docker_answers
 from tests.support.fetch_servers import fetch
@@ -28,6 +28,7 @@ PARTS: Final = {
     "memory": limits.save_under_a_memory_limit,
     "full-shard": full_shard.full_shard_through_faults,
     "guide": guide.documented_commands,
+    "backup": backup.deleted_key_comes_back,
     "compose-1": guide.files_load_in_version_1,
     "testcontainers": random_ports.two_clusters_under_testcontainers,
     "later": random_ports.ports_listen_before_the_announcement,

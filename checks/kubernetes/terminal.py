@@ -32,9 +32,9 @@ _WITH_STATE: Final = '. "$HOME/state"; set -a\n{}\n{{ export -p; declare -f; ech
 """Each block gets the variables, functions and working directory that the last one has left."""
 
 
-def blocks(heading: str, language: str = "sh") -> list[str]:
-    """Return the blocks of code between a heading of the page and the next one."""
-    (section,) = re.findall(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", PAGE.read_text(), re.MULTILINE | re.DOTALL)
+def blocks(heading: str, language: str = "sh", page: Path = PAGE) -> list[str]:
+    """Return the blocks of code between a heading of a page and the next one."""
+    (section,) = re.findall(rf"^#+ {re.escape(heading)}\n(.*?)(?=^#+ |\Z)", page.read_text(), re.MULTILINE | re.DOTALL)
     return re.findall(rf"^```{language}\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
 
 

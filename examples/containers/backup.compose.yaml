@@ -12,7 +12,10 @@ services:
     secrets: [hashslot.conf]
     volumes: ["backups:/data"]
     depends_on: {node-0: {condition: service_healthy}}
-    healthcheck: {disable: true} # The image's check is for a node. doctor and the nodes' metrics watch the backup.
+    healthcheck: # The last restore point is at most 30 seconds old. `up --wait` returns when there is one.
+      test: awk -v now="$$(date +%s)" '/^hashslot/ { exit (now - $$2 > 30) }' /data/metrics.prom
+      interval: 15s
+      start_period: 1h # For the first base snapshot.
     init: true
     restart: unless-stopped
 
