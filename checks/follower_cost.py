@@ -111,6 +111,10 @@ def main(argv: Sequence[str] | None = None) -> int:
             in_sync(master, replica)
         with _sharing_one_core(replicas, master), Follower(master.address, directory) as follower:
             follower.await_point()
+            # After a diskless sync, a stream begins only at an acknowledgement, up to a second later. A replica that
+            # started late would catch up in large reads, which cost less, so the measurement waits for all streams.
+            _replicas_s(master, replicas, writes, 1, 1)
+            follower.await_point()
             (followed,) = [replica for replica in replicas if "slave0" in replica.info("replication")]
             replicas.sort(key=lambda replica: replica is followed)
             start_s, began = _cpu_s(follower.process.pid), time.monotonic()
