@@ -205,3 +205,11 @@ def test_finished_export_is_counted_and_reported_up_to_a_limit_and_may_have_take
     assert list(engine.finished) == [*map(str, range(1, ENDED_MAX)), bench.stream[-1].name]
     with pytest.raises(CommandError, match="No migrations ongoing"):
         engine.cancel()
+
+
+def test_promotion_drops_the_jobs_of_an_earlier_term_as_master_and_closes_their_links() -> None:
+    bench = source()
+
+    bench.owners.on_promotion[0]()
+
+    assert not bench.engine.jobs and wire.Close(bench.link) in bench.engine.advance(bench.now_ms)

@@ -8,11 +8,11 @@ import pytest
 
 from cluster.failover.operations import FailoverMode
 from cluster.failover.shutdowns.shutdown_delay import ShutdownDelay
-from cluster.failover.shutdowns.successor_search import ATTEMPT_MS, CATCH_UP_MS, GRACE_MS, SuccessorSearch
+from cluster.failover.shutdowns.successor_search import ATTEMPT_MS, ATTEMPTS_MAX, CATCH_UP_MS, GRACE_MS, SuccessorSearch
 from cluster.gossip.effects import PauseClients, Send
 from cluster.gossip.extensions import persistence_levels
 from cluster.gossip.links import close_link
-from cluster.gossip.nodes import Node, NodeFlags
+from cluster.gossip.nodes import Condition, Node, NodeFlags
 from cluster.gossip.wire.messages import EMPTY, MessageFlags, MessageType
 from cluster.store.replication.replica import Announcement, Replica, ReplicaState
 from tests.support.costs import counted_calls
@@ -196,6 +196,39 @@ def test_masters_that_shut_down_together_fail_over_to_their_replicas_in_the_orde
 
     close_link(bench.engine.context, bench.find("b").link)
     assert bench.engine.graceful_shutdown.wait_for_turn_ms() == 0
+
+
+@pytest.mark.parametrize(
+    ("own_files", "bad_disks", "has_votes"),
+    [("aof", "b", True), ("aof", "bz", False), ("nodes.conf", "", True), ("nodes.conf", "b", False)],
+)
+def test_step_down_needs_a_majority_of_masters_that_can_save_their_votes(
+    own_files: str, bad_disks: str, has_votes
+) -> None:
+    bench, replica = given_master()
+    bench.state.failing_files = own_files
+    for letter in bad_disks:
+        bench.find(letter).condition = Condition.HAS_BAD_DISK
+
+    assert bench.engine.graceful_shutdown.question_about(replica)[1].can_complete is has_votes
+    stop(bench)
+    assert bench.engine.graceful_shutdown.question_about(replica)[1].can_complete
+
+
+def test_failover_on_shutdown_asks_each_replica_twice_in_turn_and_none_that_is_ruled_out() -> None:
+    bench, first = given_master()
+    nodes = [first, *(bench.peer(letter, of=bench.myself) for letter in "st")]
+    for offset, node in enumerate(reversed(nodes)):
+        node.repl_offset = offset
+    links = [Replica(Mock(address="nat:1"), Announcement(), ReplicaState.ONLINE, 0, 0)]
+    search = SuccessorSearch(bench.engine.graceful_shutdown, 0)
+    assert search.advance([], bench.now_ms) is None and not search.has_candidate
+
+    assert search.advance(links, bench.now_ms) is first and search.advance(links, bench.now_ms + ATTEMPT_MS - 1) is None
+    search.rule_out(first)
+    asked = [search.advance(links, bench.now_ms + turn * ATTEMPT_MS) for turn in range(2 * ATTEMPTS_MAX + 1)]
+
+    assert asked == [*nodes[1:] * ATTEMPTS_MAX, None] and not search.has_candidate
 
 
 # -- the replica --------------------------------------------------------------------------------------------------

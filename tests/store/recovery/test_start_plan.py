@@ -237,3 +237,11 @@ def test_files_that_lose_raise_an_alarm_if_an_operator_may_have_wanted_them(
     file = keep_if_replaced(files, is_ordinary_master=loser != "replica", is_refill=loser == "refill")
 
     assert (file and (file.reason, file.needs_acknowledgement)) == kept
+
+
+def test_branch_of_a_restored_snapshot_is_the_position_of_that_snapshot_and_not_of_the_aof() -> None:
+    branch = Span.exactly("b" * 40, 5)
+    found = survey(record=RECORD._replace(branch=str(branch)))
+
+    assert describe(found, Source.SNAPSHOT).history == ReplicationHistory(branch, (branch, SPAN))
+    assert describe(found, Source.AOF).history == HISTORY

@@ -239,3 +239,14 @@ def test_cluster_master_rules_out_a_replica_that_never_connects_and_a_replica_ru
         home.clock.pass_ms(stale_after_ms(home.server.settings) + 1)
 
     assert listed(home) == ("" if facts else "0 B:5:5")
+
+
+def test_forgotten_replica_that_is_added_again_gets_the_whole_time_before_it_is_stale(home: Home) -> None:
+    replicas, cluster = master(home, {"data.history_tracker.present()": history((B, 5))}), home.join()
+    node = cluster.peer("r", of=cluster.myself)
+    for is_replica, position in ((True, ""), (False, "B:5:5"), (True, "B:5:5"), (True, "B:8:8")):
+        cluster.myself.replicas[:] = [node] * is_replica
+        replicas.tick()
+        assert listed(home).removeprefix("0 ") == position
+        home.clock.pass_ms(stale_after_ms(home.server.settings) + 1)
+        given(home.server, {"data.history_tracker.present()": history((B, 8 if position else 5))})

@@ -16,7 +16,7 @@ from cluster.node.data_set.safety.files import COUNTING_S, POLL_S
 from cluster.store.recovery.safety_snapshots import Reason, SafetySnapshot, State
 from cluster.store.replication.state import LinkState
 from tests.node.data_set.harness import NO_KEYS, REPLICA, A, Home, history, snapshot
-from tests.support.situations import Facts, given, rows
+from tests.support.situations import Facts, calls_of, given, rows
 
 POSITION = f"{A}:5:5"
 IN_SYNC = REPLICA | {"replication.state.link": LinkState.CONNECTED}
@@ -197,3 +197,12 @@ def test_restore_command_names_the_master_and_the_slots_of_the_shard(home: Home,
         cluster.replicate(cluster.peer("a", slots=range(5)))
 
     assert files.restore_command("kept").replace("'", "").endswith(f"restore {address} kept --slots 0-4 --replace")
+
+
+def test_unexpected_exception_in_a_verdict_is_reported_and_the_file_stays(home: Home) -> None:
+    server = home.create({"replication.has_keys": lambda: 1 // 0})
+    calls, path = calls_of(server, "report_exception"), add(home, LOSS)
+
+    home.run_tasks()
+
+    assert len(calls) == 1 and path.exists()
