@@ -23,9 +23,8 @@ FUNCTIONS_FILE: Final = f"{NODES_CONF}.functions"
 _CHANGE: Final = re.compile(rb"FUNCTION\r\n\$\d+\r\n(LOAD|RESTORE|DELETE|FLUSH)", re.IGNORECASE)
 
 
-def _code_on(node: Node, name: bytes) -> bytes | None:
-    library = node.server.scripting.functions.current.libraries.get(name)
-    return None if library is None else library.code
+def codes_on(node: Node) -> dict[bytes, bytes]:
+    return {name: library.code for name, library in node.server.scripting.functions.current.libraries.items()}
 
 
 class Libraries(Rule):
@@ -52,13 +51,16 @@ class Libraries(Rule):
         for name in self._codes:
             for node in servers:
                 self._check(node, name)
-            if len(codes := {_code_on(node, name) for node in servers}) == 1 and not self.world.away:
+            if len(codes := {codes_on(node).get(name) for node in servers}) == 1 and not self.world.away:
                 self._codes[name] = list(codes)
                 self._keepers[name] = {node for node in servers if node.settings.shares_functions}
 
     def _check(self, node: Node, name: bytes) -> None:
-        code, keepers = _code_on(node, name), [other for other in self.world.present if other in self._keepers[name]]
-        if node.master not in self.world.away and code != _code_on(node.master, name):
+        code, keepers = (
+            codes_on(node).get(name),
+            [other for other in self.world.present if other in self._keepers[name]],
+        )
+        if node.master not in self.world.away and code != codes_on(node.master).get(name):
             self.world.fail(f"{node} has {name.decode()} as {short(code)}, unlike its master {node.master}")
         if keepers and node.is_master and node.settings.shares_functions and code not in self._codes[name]:
             self.world.fail(f"{node} has {name.decode()} as {short(code)}, although {keepers} have kept their records")

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import attrs
 
+from cluster.simulation.checkers.libraries import codes_on
 from cluster.simulation.checkers.promises import REACH_MS
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.texts import short
@@ -97,7 +98,7 @@ class Migrations(Rule):
     def _check_import(self, target: Node, job: imports.Import) -> None:
         name = job.entry.name
         if job.entry.phase in (Phase.IMPORTING, Phase.COMPLETE) and self._is_new(name, Phase.IMPORTING):
-            self._arrivals[name] = ImportAttempt(target, _libraries_of(target), self.world.shard_of(target))
+            self._arrivals[name] = ImportAttempt(target, codes_on(target), self.world.shard_of(target))
             self.targets |= {slot: target for slot in self.world.slots if job.entry.slots >> slot & 1}
         if (arrival := self._arrivals.get(name)) and arrival.target is target:
             for slot in self.world.slots:
@@ -162,10 +163,10 @@ class Migrations(Rule):
         target = arrival.target
         if target.settings.shares_functions:
             return  # The bus changes the libraries too.
-        libraries = _libraries_of(target)
+        libraries = codes_on(target)
         if not libraries.items() >= arrival.libraries.items():
             self.world.fail(f"a migration has replaced a library of {target}")
-        if missing := sorted(_libraries_of(source).keys() - libraries.keys()):
+        if missing := sorted(codes_on(source).keys() - libraries.keys()):
             self.world.fail(f"{source} grants slots, and {target} lacks the libraries {missing}")
 
     # -- the claim and the release ----------------------------------------------------------------------
@@ -213,7 +214,3 @@ def _works_for(replica: Node, master: Node) -> bool:
     peer = master.state.nodes.get(replica.node_id)
     has_link = any(link.announced.node_id == replica.node_id for link in master.replication.feed.replicas)
     return has_link and peer in master.state.myself.replicas and not (peer.is_suspected or peer.refused_since_ms)
-
-
-def _libraries_of(node: Node) -> dict[bytes, bytes]:
-    return {name: library.code for name, library in node.server.scripting.functions.current.libraries.items()}

@@ -108,7 +108,7 @@ class SentinelElections(Rule):
         assert replica is not None
         has_waited = sentinel.now_ms - (watched.s_down_since_ms or 0) >= watched.failover_timeout_ms
         # The Sentinel knows the replica from its last INFO, which can be of an earlier process.
-        is_known = self.world.now_ms - replica.started_ms > watched.down_after_ms and replica.is_ready
+        is_known = replica.is_ready and any(each.run_id == replica.server.run_id for each in watched.replicas.values())
         role = self.world.checker.roles[replica]
         is_incomplete = role.data_shard is None and (role.data_sets or not replica.key_count)
         if is_known and is_incomplete and not (has_waited or replica.saves_nothing):
