@@ -253,7 +253,7 @@ class Home:
 def _names_of(inode: int, directory: Path | os.DirEntry[str]) -> list[str]:
     names = []
     for entry in list(os.scandir(directory)):
-        if entry.inode() == inode:
+        if entry.stat().st_ino == inode:
             names.append(entry.name)
         elif entry.is_dir():
             names += [f"{entry.name}/{name}" for name in _names_of(inode, entry)]
