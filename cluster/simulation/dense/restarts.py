@@ -94,10 +94,11 @@ def _disturbed_saves(dice: Dice) -> Iterator[str]:
 
 
 def _disturbed_starts(dice: Dice) -> Iterator[str]:
-    """Switch the master's append-only file on or off, and let a call fail in the start that follows."""
-    yield f"{dice.settings()}; servers 1|1|2; clients log; name node0 =m; {dice.maybe(0.8, *DISKS)}"
+    """Switch the master's append-only file on or off, or give it a new disk, and let a call fail in its next start."""
+    yield f"{dice.settings()}; servers 1|1|2; clients log; name node0 =m; {dice.one(*DISKS, DISKS[1], DISKS[1])}"
     for _ in range(5):
         yield f"{WRITES}; {dice.one(*_BEFORE_A_START)}; {WRITES}; {CRASH}|stop m"
+        yield dice.maybe(0.3, "erase m volume")
         yield dice.maybe(0.8, *(f"fail-call m {call} error 0|0|0..8" for call in ("write", "sync", "sync", "rename")))
         yield dice.maybe(0.2, "slow-disk m 5; start m; wait 0..10|0..40; kill m; repair-disk m")
         yield f"start m; wait 0..20; repair-disk m; start m; until m serving; {WRITES}; {CRASH} m; heal"

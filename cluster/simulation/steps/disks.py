@@ -53,8 +53,10 @@ def put_back_after_shutdown(node: Node) -> None:
 
 
 def erase(node: Node, part: str = "folder") -> None:
-    """Delete the ``folder`` of a node, or only its ``data``."""
+    """Delete the files of a node's ``folder``, or only its ``data``. A new ``volume`` has no subdirectory either."""
     _replace(node, {}, part)
+    for name in list(node.disk.find(DIR).names) if part == "volume" and not node.is_running else ():
+        node.disk.write(f"{DIR}/{name}", None)
 
 
 def _replace(node: Node, files: dict[str, bytes], part: str) -> None:

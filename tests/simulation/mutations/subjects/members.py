@@ -16,9 +16,8 @@ MUTATIONS = [
         "cluster/extensions/bootstrap/replacements.py",
         "    for row in shard.survivors:\n",
         "    for row in shard.survivors[:0]:\n",
-        "an empty master takes its slots again, and wipes its replica",
-        "members-healing",
-        5,
+        "a replacement node stands for election while a replica with the keys is away, and wipes it at its return",
+        test="tests/extensions/bootstrap/test_replacements.py::test_a_replacement_waits_for_a_replica_that_is_away",
     ),
     Mutation(
         "empty-member-founds-alone",

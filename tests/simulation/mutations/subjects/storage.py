@@ -170,7 +170,7 @@ MUTATIONS = [
     Mutation(
         "failed-write-dropped",
         _AOF,
-        "self._buffer[:] = [data[written:]]",
+        "self._buffer[:] = [data[mark_bytes:]]",
         'self._buffer[:] = [b""]',
         "the commands of a failed write never reach the file",
         "storage-files",
