@@ -95,11 +95,14 @@ class Outcome(NamedTuple):
 
 
 def run(
-    script: Script, on_trace: Callable[[str], None] | None = None, on_world: Callable[[World], object] | None = None
+    script: Script,
+    on_trace: Callable[[str], None] | None = None,
+    on_world: Callable[[World], object] | None = None,
+    on_step: Callable[[str], object] = bool,
 ) -> Outcome:
     """Run a script in a new world, and then end all faults. Raises AssertionError if an invariant is violated.
 
-    ``on_world`` is called with the world before the first step.
+    ``on_world`` is called with the world before the first step, and ``on_step`` with each step that begins.
     """
     world = World(script.seed, 0, **script.settings)
     if on_world is not None:
@@ -120,6 +123,7 @@ def run(
     world.on_trace, world.scheduler.events_max = on_strict_trace if script.is_strict else on_trace, EVENTS_MAX
     try:
         for step in script.steps if script.steps[-1:] == ("heal",) else (*script.steps, "heal"):
+            on_step(step)
             perform(world, step, on_skip if script.is_strict else None)
     except Exception as failure:
         if script.is_strict and (cause := _mistake_behind(failure, world)):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 
 import attrs
@@ -27,7 +28,8 @@ def shrink(script: Script, failure: str, runs_max: int = 200) -> Script:
     This is delta debugging: leave out one part after the other, first large ones, then single steps.
     The result is not strict, because a step may name a machine whose start was left out.
     """
-    steps, size = script.steps, len(script.steps) // 2
+    steps = _steps_until_failure(script)
+    size = len(steps) // 2
     while size and runs_max > 0:
         start = 0
         while start < len(steps) and runs_max > 0:
@@ -40,6 +42,14 @@ def shrink(script: Script, failure: str, runs_max: int = 200) -> Script:
                 start += size
         size //= 2
     return attrs.evolve(script, steps=steps, is_strict=False)
+
+
+def _steps_until_failure(script: Script) -> tuple[str, ...]:
+    """Return the steps that have begun when a script fails. The later ones would only slow each attempt down."""
+    begun: list[str] = []
+    with contextlib.suppress(Exception):
+        run(script, on_step=begun.append)
+    return script.steps[: len(begun)]
 
 
 def as_test(script: Script) -> str:

@@ -82,12 +82,16 @@ def _failing_calls(dice: Dice) -> str:
 
 def _disturbed_saves(dice: Dice) -> Iterator[str]:
     """End the master in or soon after each of several saves, in which a call may fail once or twice."""
-    is_shared = not dice.has_aof and dice.random() < 0.35  # Two servers cannot append to one file.
+    is_shared = not dice.has_aof and dice.random() < 0.5  # Two servers cannot append to one file.
     yield f"{dice.settings()}; servers 2 {'one-directory' * is_shared}; clients log; name node0 =m"
     yield dice.maybe(0.5, *DISKS)
     for _ in range(5):
         yield dice.maybe(0.7 * is_shared, f"{WRITES}; {dice.save('node1')}; until node1 no-child 200")
-        yield f"{_failing_calls(dice)}; burst 30 15; {dice.save('m')}; until m child|child-end|no-child|no-child 200"
+        yield f"{_failing_calls(dice)}; burst 30 15"
+        if dice.random() < (0.6 if is_shared else 0.1):  # A usual child has renamed its file within 3 ms.
+            yield "slow-save m 2000"
+        else:
+            yield f"{dice.save('m')}; until m child-end|no-child 200"
         yield "burst 20 15"
         yield dice.one("wait 0..20", "wait 10..20", *("wait 15; until m failed-call 200",) * 2, "wait 10..250")
         yield f"{CRASH} m; repair-disk m; start m; heal"
