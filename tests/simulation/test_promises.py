@@ -316,3 +316,12 @@ def test_interrupted_migration_waiver_needs_a_fault_of_its_shards_at_its_time(st
 )
 def test_reconfiguration_waives_recovery_only_for_the_shards_concerned(command: str, waiver: str | None) -> None:
     assert waiver_after(f"cluster 2 2; wait 100; send {command}", Promise.RECOVERY) == waiver
+
+
+def test_a_target_that_has_lost_an_import_does_not_serve_its_closed_slot() -> None:
+    steps = """
+        cluster 1 1 1; clients log; burst 100; wait 100; child-time node1 500; migrate node1 slot0
+        until-move import:confirming; wait 2; kill node1; wait 1500; start node1; wait 2500
+    """
+
+    assert waived(steps) == set()

@@ -245,9 +245,10 @@ class Promises(Rule):
 
     # -- 1. Best copy, and 3. Durable -------------------------------------------------------------------
 
-    def note_service(self, node: Node) -> None:
-        """Check the slots that a node has begun to serve."""
-        served = [slot for slot in self.world.slots if node.accepts(slot)] if node.is_master else []
+    def note_service(self, node: Node, answered: int = 0) -> None:
+        """Check the slots that a node has begun to serve. One that it has closed counts once it is ``answered``."""
+        closed = node.migrations.engine.unfilled & ~answered if node.in_cluster else 0
+        served = [slot for slot in self.world.slots if node.is_master and node.accepts(slot) and not closed >> slot & 1]
         before, self.served[node] = self.served[node], served
         for item in self.world.clients.items if served != before else ():
             if item.slot in served and item.slot not in before:
