@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from cluster.gossip.nodes import ClusterHealth
 from cluster.simulation.machines.node import Node
 from cluster.simulation.machines.sentinel import Sentinel
+from cluster.store.persistence.aof_adapter import AofState
 
 if TYPE_CHECKING:
     from cluster.simulation.world import World
@@ -97,6 +98,7 @@ def _problems_of_member(world: World, node: Node) -> dict[str, object]:
     return {
         "refuses clients": not node.admits_clients(),
         "is not a full member of its shard": not shard.is_confirmed_by_master or not shard.has_data,
+        "has not stored its full sync": node.server.aof.state is AofState.WAIT_REWRITE,
         "does not know all members of its shard": not ids <= set(shard.shard_config.members),
     }
 
