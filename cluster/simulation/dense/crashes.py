@@ -53,7 +53,7 @@ _RETURNS: Final = (
 
 
 def crashes(dice: Dice) -> Iterator[str]:
-    dice.prefer_cache(0.25)  # A cache is replaced early without a proof.
+    dice.prefer_cache(0.25)  # An empty replica may replace only a cache.
     yield dice.settings(dice.one(*("hashslot",) * 7, "redis"))
     yield f"{dice.one(*_TIMEOUTS)}; set cluster-blacklist-ttl 12"
     yield dice.maybe(0.3, "buffers 512", "load-time 100", "set cluster-crash-timeout 200")

@@ -20,7 +20,7 @@ _FAULTS: Final = (
 
 
 def passwords(dice: Dice) -> Iterator[str]:
-    dice.prefer_cache(0.5)  # Only a cache is replaced early after the end of its proxy.
+    dice.prefer_cache(0.5)
     yield f"{dice.settings()}; edit-password; set cluster-node-timeout 1000|3000|3000"
     yield f"{dice.one(*_SHAPES)}; clients log; call-operator"
     for _ in range(2):

@@ -21,7 +21,7 @@ import attrs
 from cluster.simulation.dense import GENERATORS
 from cluster.simulation.system.hashes import fix_hashes
 from tests.simulation.mutations import MUTATIONS, ROOT, Mutation
-from tests.simulation.mutations.__main__ import FAILED_SEED, child_seconds, mutant, objection, run_simulator
+from tests.simulation.mutations.__main__ import FAILED_SEED, SCRIPT, child_seconds, mutant, objection, run_simulator
 
 RECORDS = ROOT / "build/mutations"
 _PASSED_SEED = re.compile(r"^seed (\d+), [\w-]+: ", re.MULTILINE)
@@ -58,6 +58,9 @@ def search(mutation: Mutation, result: Result, limit_s: float, runs_to_shorten: 
             options = "--seed", str(result.seed), "--runs-to-shorten", str(runs_to_shorten)
             shrunk = _SHRUNK.search(run_simulator(directory, 3600, "--scenario", mutation.scenario, *options).stdout)
             result.script = "; ".join(textwrap.dedent(shrunk[1]).splitlines()) if shrunk else ""
+            row = attrs.evolve(mutation, test="", script=result.script)
+            if shrunk and objection(row, f"seed {result.seed}, scenario {SCRIPT}: "):
+                print(f"{mutation.name}: the shrunk script fails without the mutation too. Put a step back.")
 
 
 def main(arguments: list[str]) -> int:

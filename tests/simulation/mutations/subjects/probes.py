@@ -39,5 +39,9 @@ MUTATIONS = [
         "if files.is_aof or (not report.can_deliver and files.is_current):",
         "no master with an append-only file refills",
         "dense-restarts",
+        840011,
+        script="""
+            servers 2; clients log; name node0 =m; wait 15; cut-power m
+        """,
     ),
 ]

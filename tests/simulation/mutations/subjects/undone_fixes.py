@@ -1,19 +1,14 @@
 """Each row undoes the fix of a data loss that a release has had, or has nearly had.
 
-A row's script is a shrunk one that fails with it. A row names a test if no generated script is known to find it.
+Where a later design has replaced the fixed code, the row removes the rule that prevents the same loss today. A row's
+script is a shrunk one that fails with it. A row names a test if no generated script is known to find it.
 """
 
 from tests.simulation.mutations.mutation import Mutation
 
 _HEALTH = "cluster/gossip/failure_detection/health.py"
 _OWN_FILES = "cluster/node/data_set/records/own_files.py"
-_RECORD_TESTS = "tests/simulation/test_newest_data_file_record.py"
 _REQUESTS = "cluster/store/replication/requests.py"
-_PROMOTED_TARGET = (
-    "tests/store/replication/test_promoted_target.py::"
-    "test_psync_failover_is_accepted_by_a_promoted_replica_only_if_it_has_all_writes"
-)
-"""The simulator has no Redis, and a Hashslot master sends no FAILOVER to a replica with a failed command."""
 _HAS_ALL_WRITES = "if state.has_synchronised and any(0 < offset <= span.offset + 1 for span in spans):"
 
 MUTATIONS = [
@@ -55,7 +50,12 @@ MUTATIONS = [
         "if state.has_synchronised and spans and 0 < offset <= state.second_repl_offset:",
         "the sender of FAILOVER follows a promoted replica on which one of its writes has failed",
         "dense-sentinels",
-        test=_PROMOTED_TARGET,
+        810022,
+        script="""
+            set appendonly no; servers 2; watch 1; clients log; name master0 =m; name any-replica =r
+            lack-command r APPEND 80; burst 60 20; wait 40; writes off; wait 10
+            send m FAILOVER TO ip:r 6379 FORCE TIMEOUT 200; send r REPLICAOF NO ONE
+        """,
     ),
     Mutation(
         "failover-trusts-restarted-target",
@@ -64,7 +64,12 @@ MUTATIONS = [
         "if any(",
         "the same, after that replica has restarted as a master",
         "dense-sentinels",
-        test=_PROMOTED_TARGET,
+        810000,
+        script="""
+            set appendonly no; servers 2; watch 1; clients log; name master0 =m; name any-replica =r
+            lack-command r APPEND 80; burst 60 20; wait 40; writes off; wait 10
+            send m FAILOVER TO ip:r 6379 FORCE TIMEOUT 200; stop r SAVE; set r replicaof no one
+        """,
     ),
     Mutation(
         "unknown-successor-ignored",
@@ -102,7 +107,7 @@ MUTATIONS = [
         _HEALTH,
         "return 0 if is_open and is_due else",
         "return 0 if node.link is not None and node.link.is_accepted else",
-        "a replaced master serves on if its proxy has ended during a handshake",
+        "a master serves on until the node timeout if its proxy has ended during a handshake",
         "dense-passwords",
         test="tests/simulation/test_early_elections.py::"
         "test_a_master_whose_proxy_vanishes_during_a_handshake_stops_serving",
@@ -114,8 +119,11 @@ MUTATIONS = [
         "if False:",
         "durable writes begin without a replica that is joining through a proxy",
         "dense-replacements",
-        test="tests/simulation/test_members_behind_proxies.py::"
-        "test_durable_writes_do_not_begin_without_a_replica_that_is_joining_through_a_proxy",
+        810001,
+        script="""
+            hide-callers; form 3 2; call-operator; name master-of-any-replica =m; name replica-of-m =r
+            switch-until-accepted m no; wait 97; kill r; erase r; start r; until r in-sync 3000; switch m yes; wait 300
+        """,
     ),
     Mutation(
         "replacement-promotes-itself",
@@ -124,6 +132,8 @@ MUTATIONS = [
         "    if False:\n",
         "two replacement nodes take the same slots in a partial partition",
         "dense-replacements",
+        test="tests/simulation/test_members_lost_disks.py::"
+        "test_two_replacements_that_cannot_reach_each_other_get_the_slots_by_one_election",
     ),
     Mutation(
         "first-history-not-in-aof",
@@ -132,6 +142,11 @@ MUTATIONS = [
         "bool(self.loaded.ancestors)",
         "after a power cut, a master's first append-only file has no history, so that it does not refill",
         "dense-restarts",
+        840025,
+        script="""
+            set busy-reply-threshold 30; servers 2; clients log; name node0 =m; wait 44; set m appendonly no
+            cut-power m; heal; set m appendonly yes; burst 60 20; wait 56; stop m; start m
+        """,
     ),
     Mutation(
         "no-position-after-aof-error",
@@ -156,7 +171,11 @@ MUTATIONS = [
         "if is_new:",
         "writes count as synced in a directory that a power cut can remove",
         "dense-restarts",
-        test="tests/store/persistence/test_aof_errors.py::test_an_aof_directory_without_a_manifest_gets_its_name_synced",
+        820036,
+        script="""
+            servers 1; clients log; name node0 =m; unordered-disk nodes; wait 40; stop m; erase m volume
+            fail-call m sync error 0; start m
+        """,
     ),
     Mutation(
         "first-save-without-record",
@@ -179,8 +198,11 @@ MUTATIONS = [
         "if is_due:",
         "a master that crashes in its first save takes its replica's snapshot in a shared directory for a backup",
         "dense-restarts",
-        test=f"{_RECORD_TESTS}::"
-        "test_a_crash_during_the_first_save_in_a_shared_directory_does_not_make_the_replicas_snapshot_a_backup",
+        830000,
+        script="""
+            set appendonly no; servers 2 one-directory; clients log; name node0 =m; send node1 BGSAVE
+            until node1 no-child 200; crash-later m 5 process; send m SAVE
+        """,
     ),
     Mutation(
         "failed-update-removes-record",
