@@ -6,7 +6,7 @@ marker. The members elect their master themselves. This package does no I/O; clu
 server. Start reading at engine.py.
 
 * State and messages: shard.py, records.py, invariants.py.
-* Committing writes: commits.py, held.py, identities.py, replica_acks.py.
+* Committing writes: commits.py, group_commit.py, held.py, identities.py, replica_acks.py.
 * Elections: election.py, step_down.py.
 * Membership and mode: shard_configs.py, members.py, mode_changes.py.
 * Slot ownership: slots.py, later_owners.py.

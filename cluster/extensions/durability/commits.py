@@ -4,10 +4,8 @@ Unlike a Raft leader, the master executes commands before they are committed, an
 a batch of writes it appends a log marker to the replication stream, which plays the part of AppendEntries: ``REPLCONF
 GETACK "term index committed time [configuration greetings]"``, a command that any replica can run. The index grows if
 the stream has grown; a marker that repeats the index is a heartbeat. A marker is committed when a majority of the
-members has stored it. Each held reply has a ticket, which names the marker that it waits for.
-
-If markers return within BATCH_MS, only one is in flight, so that concurrent writes share a round (group commit). On a
-slower network markers are pipelined, so that no write waits for two round trips.
+members has stored it. Each held reply has a ticket, which names the marker that it waits for. A marker that is due
+may be delayed, so that more writes share it (group_commit.py).
 
 A replica with a new process or data set first sends a nonce, called its greeting, and counts again only when a marker
 echoes it. Each safety rule is explained at the method that enforces it, for master A and replicas B and C.
@@ -19,6 +17,7 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias
 
+from cluster.extensions.durability.group_commit import GroupCommit
 from cluster.extensions.durability.records import format_shard_config, parse_shard_config
 from cluster.extensions.durability.shard import LEASE_MS, PROMISE_MS, Shard
 
@@ -30,7 +29,6 @@ SEND: Final = 1
 DROP: Final = 2
 """The verdict for a reply whose write may be kept or lost. The client is disconnected."""
 
-BATCH_MS: Final = 3
 _MARKER: Final = b"*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$%d\r\n%b\r\n"
 _ACK: Final = b"*5\r\n$8\r\nREPLCONF\r\n$3\r\nACK\r\n$%d\r\n%b\r\n$7\r\nDURABLE\r\n$%d\r\n%b\r\n"
 _GREETING_BYTES_MAX: Final = 40
@@ -74,8 +72,8 @@ class Commits:
 
         Later acknowledgements end that state.
         """
+        self.group = GroupCommit()
         self._lease_until_ms = 0
-        self._is_majority_near = False
         self._stored = 0
         self._announced_commit = 0
         self._awaited = 0
@@ -140,7 +138,7 @@ class Commits:
         self.committed = self._stored = self._announced_commit = self._awaited = 0
         self.answered_ms = self._lease_until_ms = 0
         self.partitioned_ms = 0
-        self._is_majority_near = False
+        self.group = GroupCommit()
 
     def are_replicas_informed(self) -> bool:
         """Return whether the replicas were told that all of the stream is committed."""
@@ -163,10 +161,10 @@ class Commits:
         """Return whether a replica waits for the log marker that repeats its greeting."""
         return bool(self._greetings)
 
-    def expects_ack(self, now_ms: int) -> bool:
-        """Return whether the last log marker is under way, and will probably be committed in a moment."""
+    def delays_marker(self, now_ms: int) -> bool:
+        """Return whether a log marker that is due waits for the commit of the last one, or for more writes."""
         is_under_way = self.committed < self._shard.position[1]
-        return is_under_way and self._is_majority_near and now_ms - self.marked_ms <= BATCH_MS
+        return (is_under_way and self.group.expects_ack(self.marked_ms, now_ms)) or self.group.expects_clients(now_ms)
 
     def append_marker(self, now_ms: int) -> None:
         """Append a log marker to the stream.
@@ -206,8 +204,10 @@ class Commits:
             self._awaited = max(self._awaited, min(int(awaited), self.needed_index()))
             self._has_news = True
 
-    def note_stored(self) -> None:
+    def note_stored(self, now_ms: int) -> None:
         """Count this master among the nodes that have the last log marker."""
+        if self._stored != self._shard.position[1]:
+            self.group.note_sync(self.marked_ms, now_ms)
         self._stored = self._shard.position[1]
 
     def count(self, now_ms: int) -> None:
@@ -231,10 +231,13 @@ class Commits:
         votes.append(Progress(self._stored, now_ms, now_ms))
         if len(votes) < quorum:
             return
-        self.committed = max(self.committed, sorted([vote.index for vote in votes])[-quorum])
+        index = sorted([vote.index for vote in votes])[-quorum]
+        if index > self.committed:
+            self.committed = index
+            self.group.note_commit(now_ms)
         lease_until_ms = sorted([vote.marked_ms for vote in votes])[-quorum] + LEASE_MS
         if lease_until_ms != self._lease_until_ms:
-            self._is_majority_near = now_ms + LEASE_MS - lease_until_ms <= BATCH_MS
+            self.group.note_answer(lease_until_ms - LEASE_MS, now_ms)
             self._lease_until_ms = lease_until_ms
         self.answered_ms = sorted([vote.received_ms for vote in votes])[-quorum]
         if self._awaited > self._shard.position[1] or self._announced_commit < min(self._awaited, self.committed):

@@ -222,7 +222,7 @@ class Durability:
                     self._ctx.take_next_epoch()
                 shard.end()
             elif self.commits.is_marker_due and self._may_append_marker():
-                self.is_batching = shard.shard_config.mode == "yes" and self.commits.expects_ack(now_ms)
+                self.is_batching = shard.shard_config.mode == "yes" and self.commits.delays_marker(now_ms)
                 if not self.is_batching:
                     self.commits.append_marker(now_ms)
         stream.awaits_election = shard.is_active and not shard.leads and stream.master_host is None
@@ -253,7 +253,7 @@ class Durability:
             self.shard.stored_position = self.shard.position
         if self.shard.leads:
             if is_stored:
-                self.commits.note_stored()
+                self.commits.note_stored(now_ms)
         elif ack := self.identities.with_proof(self.commits.take_ack(now_ms, is_stored=is_stored), now_ms):
             self._replication.effects.append(SendToMaster(ack))
 

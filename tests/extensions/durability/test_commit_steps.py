@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.extensions.durability.commits import BATCH_MS, DROP, SEND, WAIT, Commits
+from cluster.extensions.durability.commits import DROP, SEND, WAIT, Commits
+from cluster.extensions.durability.group_commit import BATCH_MS
 from cluster.extensions.durability.records import format_shard_config
 from cluster.extensions.durability.shard import LEASE_MS, PROMISE_MS
 from tests.extensions.durability.member_harness import (
@@ -61,7 +62,7 @@ class Master(Member):
     def append(self, written: int = 0) -> None:
         self.stream.master_repl_offset += written
         self.commits.append_marker(self.now_ms)
-        self.commits.note_stored()
+        self.commits.note_stored(self.now_ms)
 
     def ack(self, sender: str = A, *, term: int = TERM, index: int = 1, awaited: int = 0) -> None:
         self.commits.on_ack(f"{sender} {term} {index} {START_MS} {awaited}".encode(), self.now_ms)
@@ -145,7 +146,7 @@ def test_the_commit_index_advances_only_on_an_acknowledgement() -> None:
     node.stream.master_repl_offset += 1
     node.commits.append_marker(START_MS)
     node.ack(index=2)
-    node.commits.note_stored()
+    node.commits.note_stored(node.now_ms)
     node.commits.count(START_MS)
     assert node.commits.committed == 1
 
@@ -174,12 +175,28 @@ def test_writes_are_batched_only_on_a_fast_network(round_trip_ms: int) -> None:
     node = Master()
     node.wait(round_trip_ms)
     node.ack()
-    assert not node.commits.expects_ack(node.now_ms)
+    assert not node.commits.delays_marker(node.now_ms)
     node.wait(50)
     node.ack(B)  # The slow minority does not count.
     node.append(written=1)
-    assert node.commits.expects_ack(node.now_ms) == (round_trip_ms == 0)
-    assert not node.commits.expects_ack(node.now_ms + BATCH_MS + 1)
+    assert node.commits.delays_marker(node.now_ms) == (round_trip_ms == 0)
+    assert not node.commits.delays_marker(node.now_ms + BATCH_MS + 1)
+
+
+def test_marker_after_a_commit_on_a_slow_disk_waits_for_the_replies_once() -> None:
+    node = Master()
+    node.ack()
+    node.stream.master_repl_offset += 1
+    node.commits.append_marker(node.now_ms)
+    node.wait(20)
+    node.commits.note_stored(node.now_ms)
+    node.commits.note_stored(node.now_ms + 1000)  # An iteration without a write has not synced.
+    node.ack(index=2)
+    assert node.commits.delays_marker(node.now_ms)
+    assert node.commits.group.expected_until_ms == node.now_ms + 5
+    node.commits.group.note_replies(set())
+    node.ack(B, index=2)
+    assert not node.commits.delays_marker(node.now_ms)
 
 
 @pytest.mark.parametrize(("index", "awaited", "is_due"), [(1, 0, False), (1, 1, True), (0, 1, False), (0, 2, True)])
