@@ -370,8 +370,11 @@ def read_oom_score() -> int:
 
 def write_oom_score(pid: int, score: int) -> None:
     """Set the oom_score_adj of a process. Raises OSError."""
-    with open(f"/proc/{pid}/oom_score_adj", "w") as file:
-        file.write(f"{score}\n")
+    descriptor = os.open(f"/proc/{pid}/oom_score_adj", os.O_WRONLY)  # After a fork, ``open`` would copy many pages.
+    try:
+        os.write(descriptor, b"%d\n" % score)
+    finally:
+        os.close(descriptor)
 
 
 # Processes ------------------------------------------------------------------------------------------------------------

@@ -95,6 +95,25 @@ def test_short_request_behind_a_pipeline_of_its_own_connection_keeps_its_place(n
     assert node.done[-2:] == ["own", "last"] and node.done.count("own") == PIPELINE_COMMANDS
 
 
+@pytest.mark.parametrize(
+    ("has_forked", "stall_ms", "goes_first"), [(True, 10, True), (False, 10, False), (True, 60, False)]
+)
+def test_request_that_waits_for_a_short_fork_runs_before_the_other_tasks(node, has_forked, stall_ms, goes_first):
+    waiting, seen_by_task = node.bench.connect(), set()
+
+    def stall():
+        waiting.say(encode("ECHO", "waiting 0"))
+        if has_forked:
+            node.bench.server.reactor.note_fork()
+
+    node.after["stall"] = stall
+    node.bench.connect().say(encode("ECHO", f"stall {stall_ms}"))
+
+    node.run(lambda: seen_by_task.add(len(node.done)) or "waiting" in node.done)
+
+    assert (1 not in seen_by_task) == goes_first
+
+
 def test_credit_of_short_requests_returns_soon_after_one_very_slow_command():
     share = ShortShare()
     share.spend(60 * 10**9)
