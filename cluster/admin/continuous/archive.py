@@ -17,6 +17,7 @@ from typing import BinaryIO, Final, NamedTuple
 
 from cluster.admin.continuous import points
 from cluster.admin.continuous.catalog import Base, Branch, Catalog, Part, Piece, Position, Segment, parse_name
+from cluster.admin.continuous.format_file import FORMAT_NAME, is_archive
 from cluster.admin.continuous.frames import FrameLog, frame, intact_frames, read_frames
 from cluster.admin.continuous.points import Point, Record
 from cluster.admin.errors import Refused, refusing_os_errors
@@ -25,7 +26,6 @@ from cluster.base.files.atomic_files import Replacement, remove_quietly, sync_di
 from cluster.base.machine import MACHINE
 
 FORMAT_VERSION: Final = 1
-FORMAT_NAME: Final = "archive.json"
 METRICS_NAME: Final = "metrics.prom"
 _LOCK_NAME: Final = ".follower.lock"
 _STREAMS: Final = "streams"
@@ -55,10 +55,6 @@ class PointFile(NamedTuple):
     @property
     def name(self) -> str:
         return f"{self.first_ms}.open" if self.is_open else f"{self.first_ms}-{self.last_ms}.zst"
-
-
-def is_archive(path: str) -> bool:
-    return MACHINE.files.exists(os.path.join(path, FORMAT_NAME))
 
 
 class Archive:

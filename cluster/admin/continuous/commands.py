@@ -10,7 +10,7 @@ from cluster.admin.address import Address
 from cluster.admin.cli_context import Context
 from cluster.admin.command_table import KEEP_DAYS
 from cluster.admin.connection import read_info
-from cluster.admin.continuous.archive import is_archive
+from cluster.admin.continuous.format_file import is_archive
 from cluster.admin.errors import UsageError
 from cluster.base.shell_commands import Placeholder, as_argument, cli_command
 

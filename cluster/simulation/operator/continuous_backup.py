@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, TypeVar, cast
 
-from cluster.admin.continuous.archive import Archive, is_archive
+from cluster.admin.continuous.archive import Archive
 from cluster.admin.continuous.catalog import Position
+from cluster.admin.continuous.format_file import is_archive
 from cluster.admin.continuous.points import Point
 from cluster.admin.continuous.rebuild import replay_input
 from cluster.admin.continuous.replay import play_master
