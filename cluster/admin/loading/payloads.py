@@ -7,6 +7,7 @@ the target cannot hold raises CannotHold. ``Format.changes`` names what a stream
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache
 from io import BytesIO
 from itertools import chain
 from typing import Any, Final, NamedTuple
@@ -103,9 +104,9 @@ class Format:
 
     def payload(self, entry: Entry) -> bytes:
         """Return the payload for RESTORE. Raises CannotHold."""
-        if self._reads_expiring_hash(entry):
-            return sealed(entry.body, _lowest_version(entry))
         code = entry.body[0]
+        if (version := _expiring_hash_version(code, entry.version)) in self.versions:
+            return sealed(entry.body, version)
         if is_newer(entry.version) and (lacking := lacking_feature(code, entry.version)):
             raise CannotHold(lacking)  # The other server may use the same code for another type.
         version = _lowest_version(entry)
@@ -152,14 +153,8 @@ class Format:
         """Return whether a value has a usual type and size. Only the others need ``check``."""
         is_small = len(entry.key) + len(entry.body) + entry.size < _SMALL_BYTES
         if entry.body[0] in _EXPIRING_HASH_TYPES:
-            return is_small and self._reads_expiring_hash(entry)
+            return is_small and _expiring_hash_version(entry.body[0], entry.version) in self.versions
         return is_small and entry.body[0] in _USUAL_TYPES and not self._has_reserved_names(entry)
-
-    def _reads_expiring_hash(self, entry: Entry) -> bool:
-        """Return whether a value is a hash with expiring fields whose bytes the target reads unchanged."""
-        code = entry.body[0]
-        is_such = code in _EXPIRING_HASH_TYPES and is_value_type(code, entry.version) and not is_newer(entry.version)
-        return is_such and _lowest_version(entry) in self.versions
 
     def check(self, entry: Entry) -> None:
         """Raise CannotHold unless the target can store the value. Only the target knows whether it has a module."""
@@ -205,6 +200,13 @@ def _lowest_version(entry: Entry) -> int:
     if entry.body[0] == RdbType.STREAM_LISTPACKS_5:
         return min(entry.version, _REDIS_VERSIONS[8, 8])
     return _FIRST_VERSIONS.get(entry.body[0], entry.version)
+
+
+@cache
+def _expiring_hash_version(code: int, version: int) -> int:
+    """Return the version under which a hash with expiring fields can pass unchanged, or 0 for any other value."""
+    is_such = code in _EXPIRING_HASH_TYPES and is_value_type(code, version) and not is_newer(version)
+    return _FIRST_VERSIONS.get(code, version) if is_such else 0
 
 
 def _versions_read_by(info: Mapping[str, str]) -> frozenset[int]:

@@ -27,7 +27,7 @@ from cluster.store.keyspace.expiring_hashes import ExpiringHash
 from cluster.store.keyspace.hashes import HashValue
 from cluster.store.keyspace.strings import parse_int64
 from cluster.store.persistence import listpack
-from cluster.store.persistence.rdb_cursor import Cursor
+from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.store.persistence.rdb_format import RdbType
 from cluster.store.persistence.rdb_layouts import Layout, hash_layout
 from cluster.store.persistence.rdb_values import DAMAGED_HASH, EmptyValue
@@ -120,6 +120,30 @@ def skip_expiring_hash(code: int, cursor: Cursor) -> tuple[int, int]:
     if not fields:
         raise EmptyValue
     return size, len(fields)
+
+
+def cut_expiring_hashes(cursor: Cursor, most: int) -> list[tuple[bytes, bytes, int, int]]:
+    """Pass the next keys of a file that have the type at the cursor, which is in ``READERS``: ``most`` unless negative.
+
+    Return their names, their values with the type code, and the results of :func:`skip_expiring_hash`. The cursor stays
+    before a key that is incomplete, damaged or empty.
+    """
+    data = cursor.data
+    rows: list[tuple[bytes, bytes, int, int]] = []
+    code = data[cursor.position]
+    prefix = bytes([code])
+    while len(rows) != most and cursor.position < len(data) and data[cursor.position] == code:
+        start = cursor.position
+        cursor.position += 1
+        try:
+            key = cursor.string()
+            value_start = cursor.position
+            size, members = skip_expiring_hash(code, cursor)
+        except (ShortRead, RdbError, EmptyValue):
+            cursor.position = start
+            break
+        rows.append((key, prefix + data[value_start : cursor.position], size, members))
+    return rows
 
 
 def have_all_fields_expired(code: int, cursor: Cursor, now_ms: int) -> bool:

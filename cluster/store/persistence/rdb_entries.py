@@ -17,13 +17,13 @@ from cluster.base.errors import RdbError
 from cluster.base.native.rdb_strings import StringEncoding, encode_length, encode_string
 from cluster.base.native.snapshots import cut_entries
 from cluster.store.persistence.chunks import CHUNK_TYPE
-from cluster.store.persistence.expiring_hash_layout import READERS, skip_expiring_hash
+from cluster.store.persistence.expiring_hash_layout import READERS, cut_expiring_hashes, skip_expiring_hash
 from cluster.store.persistence.hash_templates import TEMPLATE_TYPES, read_fields
 from cluster.store.persistence.rdb_cursor import Cursor, ShortRead
 from cluster.store.persistence.rdb_format import RdbType
 from cluster.store.persistence.rdb_reader import LoadPolicy, RdbParser, RdbSink, load_slices
 from cluster.store.persistence.rdb_values import EmptyValue, read_count
-from cluster.store.persistence.value_reader import read_value
+from cluster.store.persistence.value_reader import is_value_type, read_value
 
 _KEYS_AT_ONCE: Final = 1024
 _ANY_DATABASE: Final = 1 << 31
@@ -154,12 +154,21 @@ class SkippingParser(RdbParser):
         return count > 0 or super()._entry()
 
     def _run_of_keys(self, limit: int) -> int:
-        return 0 if self.done or self._is_at_expiring_hash() else self._cut(limit)[0]
+        if self.done:
+            return 0
+        return self._cut_expiring_hashes(limit) if self._is_at_expiring_hash() else self._cut(limit)[0]
 
     def _is_at_expiring_hash(self) -> bool:
         """Return whether the next key has a type that the native reader lacks, and that can fill a whole file."""
         cursor = self._cursor
-        return cursor.position < len(cursor.data) and cursor.data[cursor.position] in READERS
+        if cursor.position >= len(cursor.data):
+            return False
+        code = cursor.data[cursor.position]
+        return code in READERS and is_value_type(code, self.version)
+
+    def _cut_expiring_hashes(self, most: int) -> int:
+        """Pass the next keys of such a type, and return their number."""
+        return len(cut_expiring_hashes(self._cursor, most))
 
     def _cut(self, most: int) -> tuple[int, int]:
         """Pass the next usual keys. Return their number, and the bytes that the following key is known to lack."""
@@ -212,8 +221,18 @@ class EntryParser(SkippingParser):
             entries, self._entries = self._entries, []
             yield from (list(portion) for _, portion in groupby(entries, attrgetter("database")))
 
+    def _may_cut(self) -> bool:
+        """Return whether the next key needs no decoding, and has no expiry time or usage that was read before it."""
+        return not self._decodes and self._expire_ms is self._idle_s is self._frequency is None
+
+    def _cut_expiring_hashes(self, most: int) -> int:
+        rows = cut_expiring_hashes(self._cursor, most) if self._may_cut() else []
+        database, version, new = self._database, self.version, tuple.__new__
+        self._entries += [new(Entry, (database, key, body, version, None, size, n)) for key, body, size, n in rows]
+        return len(rows)
+
     def _cut(self, most: int) -> tuple[int, int]:
-        if self._decodes or not (self._expire_ms is self._idle_s is self._frequency is None):
+        if not self._may_cut():
             return 0, 0
         cursor = self._cursor
         rows, cursor.position, missing = cut_entries(

@@ -1,7 +1,8 @@
-"""Tests of damaged hashes with expiring fields. tests/interop/test_newer_data.py has those of the real servers."""
+"""Tests of reading hashes with expiring fields. tests/interop/test_newer_data.py has those of the real servers."""
 
 from __future__ import annotations
 
+import io
 import struct
 
 import pytest
@@ -12,6 +13,8 @@ from cluster.base.native.listpack_entries import encode_listpack
 from cluster.base.native.rdb_strings import encode_string
 from cluster.store.keyspace.expiring_hashes import LATEST_MS
 from cluster.store.persistence.dump_payload import dump, restore
+from cluster.store.persistence.rdb_entries import EntryParser
+from cluster.store.persistence.rdb_reader import Progress
 
 time = struct.Struct("<q").pack
 
@@ -72,3 +75,38 @@ def test_refusals(body: bytes, version: int) -> None:
 def test_the_times_of_valkey_fit_into_the_format_of_redis(given_ms: int, stored_ms: int) -> None:
     value = restore(payload(b"\x16\1\1a\1x" + time(given_ms), 80), check_crc=False)
     assert restore(dump(value, family=Family.REDIS)).expire_at(b"a") == stored_ms
+
+
+def file_of(version: int, entries: bytes) -> bytes:
+    return (b"VALKEY080" if version == 80 else b"REDIS0012") + b"\xfe\0" + entries + b"\xff" + bytes(8)
+
+
+def entry(key: bytes, body: bytes) -> bytes:
+    return body[:1] + encode_string(key, compress=False) + body[1:]
+
+
+@pytest.mark.parametrize(("body", "version"), SOUND)
+def test_run_of_expiring_hashes_keeps_each_keys_own_expiry_time(body: bytes, version: int) -> None:
+    hashes = [entry(b"%c" % name, body) for name in b"abcde"]
+    file = file_of(version, b"".join([*hashes[:2], b"\xfc" + time(7), *hashes[2:4], b"\0\1s\1v", hashes[4]]))
+
+    found = [one for portion in EntryParser(len(file)).portions(io.BytesIO(file)) for one in portion]
+
+    assert [(one.key, one.body, one.expire_ms, one.size, one.members) for one in found if one.key != b"s"] == [
+        (key, body, 7 if key == b"c" else None, 4, 2) for key in (b"a", b"b", b"c", b"d", b"e")
+    ]
+
+
+def test_run_of_expiring_hashes_is_read_wherever_the_file_is_split() -> None:
+    file = file_of(80, entry(b"a", SOUND[0][0]) * 3)
+    for place in range(1, len(file)):
+        parser = EntryParser(len(file))
+        parser.feed(file[:place])
+        assert parser.parse(10) is Progress.NEED_DATA
+        assert sum(map(len, parser.portions(io.BytesIO(file[place:])))) == 3
+
+
+def test_damaged_key_in_a_run_of_expiring_hashes_is_named() -> None:
+    file = file_of(80, entry(b"a", SOUND[0][0]) * 2 + entry(b"bad", b"\x16\1\1a\1x" + time(-2)))
+    with pytest.raises(RdbError, match=r"key 'bad'.*invalid expireAt"):
+        list(EntryParser(len(file)).portions(io.BytesIO(file)))
