@@ -34,6 +34,9 @@ class Client:
         if requests:
             self._world.network.send(self.end, b"".join(encode(*request) for request in requests))
         self._world.run(100)
+        return self.replies()
+
+    def replies(self) -> list[Reply]:
         self._reader.feed(self.end.read(len(self.end.received)) if self.end.received else b"")
         replies = []
         while (reply := self._reader.gets()) is not False:
@@ -225,3 +228,34 @@ def test_durable_write_is_not_acknowledged_before_the_sync_of_a_master_that_the_
     assert client.ask(("SET", "key", "value")) == []
     assert replica.server.keyspace.databases[0].exists(b"key")
     assert client.ask() == [b"OK"]
+
+
+def latencies_on_slow_disks(sync_ms: int, first_writes_ms: list[int], writes: int) -> list[list[int]]:
+    """Return the latencies of clients that each begin at their own time, and send a write after each reply."""
+    world = started()
+    clients = [Client(world.nodes[0]) for _ in first_writes_ms]
+    for node in world.nodes:
+        node.disk.sync_ms = sync_ms
+    sent_ms, found = [world.now_ms + delay_ms for delay_ms in first_writes_ms], [[] for _ in clients]
+    for _ in range(3 * sync_ms * writes + max(first_writes_ms)):
+        for number, client in enumerate(clients):
+            if client.replies():
+                found[number].append(world.now_ms - sent_ms[number])
+                sent_ms[number] = world.now_ms
+            if sent_ms[number] == world.now_ms and len(found[number]) < writes:
+                world.network.send(client.end, encode("SET", "key", "value"))
+        world.run(1)
+    return found
+
+
+@pytest.mark.ci
+def test_durable_writers_that_begin_during_each_others_syncs_come_to_share_one() -> None:
+    for latencies in latencies_on_slow_disks(40, [0, 20, 30], writes=6):
+        assert len(latencies) == 6 and max(latencies[2:]) < 1.5 * 40
+
+
+@pytest.mark.ci
+def test_durable_write_waits_at_most_a_quarter_of_a_sync_for_a_client_that_does_not_return() -> None:
+    (first,), (second,) = latencies_on_slow_disks(40, [0, 20], writes=1)
+    assert first < 1.25 * 40
+    assert 20 + second <= first + 1.25 * 40 + 8

@@ -1,7 +1,7 @@
 """Group commit: how long a master delays a log marker, so that more writes share its round of syncs.
 
-If the replicas answer a marker soon after the master's own sync, only one marker is in flight. On a slower network
-markers are pipelined, so that no write waits for two round trips.
+If a round trip to the replicas takes at most about as long as a sync, or BATCH_MS, only one marker is in flight. On a
+slower network markers are pipelined, so that no write waits for two round trips.
 
 A sync blocks the event loop, so on a slow disk the master also waits after each commit. It first sends the replies,
 which would otherwise wait for the next sync too. It then gives their clients a fraction of a sync's time for their next
@@ -16,11 +16,11 @@ from __future__ import annotations
 from typing import Final
 
 BATCH_MS: Final = 3
-"""Replicas that answer within this time of the master's sync count as near, however fast its disk is."""
 SLOW_SYNC_MS: Final = 2
 """From this duration on, a sync costs the replies more than another event-loop iteration costs the master."""
 DELAY_MS_MAX: Final = 10
 _DELAYS_PER_SYNC: Final = 4
+_NEVER_MS: Final = 1 << 40
 
 
 class GroupCommit:
@@ -29,7 +29,8 @@ class GroupCommit:
     def __init__(self) -> None:
         self._sync_ms = 0
         self._synced_ms = 0
-        self._is_majority_near = False
+        self._answer_ms = _NEVER_MS
+        """How long after the master's sync a majority has last answered."""
         self.is_replying = False
         """True from a commit on a slow disk until its replies have been released."""
         self.expected: set[int] = set()
@@ -39,13 +40,21 @@ class GroupCommit:
     def _delay_ms(self) -> int:
         return min(self._sync_ms // _DELAYS_PER_SYNC, DELAY_MS_MAX)
 
+    def _patience_ms(self) -> int:
+        """Return how long after the master's sync near replicas may answer.
+
+        That includes a whole sync, because the master reads no answer while it syncs a pipelined marker. With less, it
+        would never leave that state.
+        """
+        return BATCH_MS + self._sync_ms + self._delay_ms()
+
     def note_sync(self, marked_ms: int, now_ms: int) -> None:
         """Record that the master has just stored its marker of ``marked_ms``."""
         self._sync_ms, self._synced_ms = now_ms - marked_ms, now_ms
 
     def note_answer(self, marked_ms: int, now_ms: int) -> None:
         """Record that a majority has just acknowledged the marker of ``marked_ms``."""
-        self._is_majority_near = now_ms - marked_ms - self._sync_ms <= max(BATCH_MS, self._delay_ms())
+        self._answer_ms = now_ms - marked_ms - self._sync_ms
 
     def note_commit(self, now_ms: int) -> None:
         self.is_replying = self._sync_ms >= SLOW_SYNC_MS
@@ -56,7 +65,7 @@ class GroupCommit:
 
     def expects_ack(self, marked_ms: int, now_ms: int) -> bool:
         """Return whether the uncommitted marker of ``marked_ms`` will probably be committed in a moment."""
-        return self._is_majority_near and now_ms - max(marked_ms, self._synced_ms) <= max(BATCH_MS, self._delay_ms())
+        return max(self._answer_ms, now_ms - max(marked_ms, self._synced_ms)) <= self._patience_ms()
 
     def expects_clients(self, now_ms: int) -> bool:
         """Return whether clients of the last commit will probably send their next requests in a moment."""
