@@ -264,7 +264,7 @@ def has_expired(entry: Entry, now_ms: int) -> bool:
     if entry.body[0] not in _EXPIRING_HASH_TYPES or not is_value_type(entry.body[0], entry.version):
         return False
     try:
-        return have_all_fields_expired(entry.body[0], Cursor(entry.body, 1), now_ms)
+        return have_all_fields_expired(entry.body, now_ms)
     except (RdbError, ShortRead):
         return False
 

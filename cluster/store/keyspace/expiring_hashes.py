@@ -11,6 +11,7 @@ Source: t_hash.c of Redis 7.4 (listpackEx, hashTypeSetEx). Units: Unix ms.
 from __future__ import annotations
 
 import sys
+from collections.abc import Iterator
 from typing import Any, Final
 
 from cluster.base.native.members import RankedTable, ranked
@@ -18,6 +19,7 @@ from cluster.base.settings import Settings
 from cluster.store.keyspace.digest import EMPTY_DIGEST, mix, xor
 from cluster.store.keyspace.field_schedule import ScheduleEntry
 from cluster.store.keyspace.hashes import HashValue
+from cluster.store.keyspace.members import SMALL_MEMBERS
 
 LATEST_MS: Final = 2**46 - 1
 """The latest expiry time that Redis accepts, in the year 4199. Valkey's later times are stored as this one."""
@@ -40,6 +42,10 @@ def _intern(item: object) -> Any:
     if not isinstance(item, bytes) or len(item) <= _INTERNED_BYTES_MAX:
         _interned[item] = item
     return item
+
+
+def _score_of(at_ms: int) -> float:
+    return float(min(max(at_ms, 1), LATEST_MS))  # In Redis's files, 0 means that the field does not expire.
 
 
 class ExpiringHash(HashValue):
@@ -75,6 +81,41 @@ class ExpiringHash(HashValue):
         if isinstance(self.times, dict) and not isinstance(self.fields, dict):
             self.times = ranked(self.times.items())
         return is_new
+
+    def load(self, rows: Iterator[tuple[bytes, bytes, int | None]], settings: Settings) -> bool:
+        """Fill an empty hash with the names, values and times of a file. Return False at a duplicate name."""
+        fields: dict[bytes, bytes] = {}
+        times: dict[bytes, float] = {}
+        longest, previous_ms = 0, -1
+        score: Any = None
+        for field, text, at_ms in rows:  # So many fields stay in dicts, and need no check of the encoding each.
+            count, name = len(fields), _intern(field)
+            fields[name] = text
+            if len(fields) == count:
+                return False
+            longest = max(longest, max(len(field), len(text)))  # noqa: PLW3301 - mypyc inlines only two arguments.
+            if at_ms is not None:
+                if at_ms != previous_ms:
+                    previous_ms, score = at_ms, _intern(_score_of(at_ms))
+                times[name] = score
+            if count + 1 == SMALL_MEMBERS:
+                break
+        if longest > settings.hash_max_listpack_value or len(fields) > settings.hash_max_listpack_entries:
+            self.is_compact = False
+        self.fields, self.times = fields, times
+        if len(fields) == SMALL_MEMBERS and not self._load_rest(rows, settings):
+            return False
+        if self.times is times:
+            self.times = dict(reversed(times.items()))  # Equal times keep their order.
+        return True
+
+    def _load_rest(self, rows: Iterator[tuple[bytes, bytes, int | None]], settings: Settings) -> bool:
+        for field, text, at_ms in rows:
+            if not self.put_keeping_time(field, text, settings):
+                return False
+            if at_ms is not None:
+                self.set_expiry(field, at_ms)
+        return True
 
     def remove(self, field: bytes) -> bool:
         self._forget_time(field)
@@ -114,7 +155,7 @@ class ExpiringHash(HashValue):
 
     def set_expiry(self, field: bytes, at_ms: int) -> None:
         """Set the expiry time of an existing field."""
-        score = float(min(max(at_ms, 1), LATEST_MS))  # In Redis's files, 0 means that the field does not expire.
+        score = _score_of(at_ms)
         times, entry = self.times, self.entry
         if isinstance(times, dict):
             times.pop(field, None)  # The order of equal times follows from the order of the dict.

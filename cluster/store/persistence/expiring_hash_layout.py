@@ -34,6 +34,7 @@ from cluster.store.persistence.rdb_values import DAMAGED_HASH, EmptyValue
 from cluster.store.persistence.rdb_writer import string_pieces
 
 _TIME: Final = struct.Struct("<q")
+_VALKEY_TYPE: Final = int(RdbType.VALKEY_HASH_2)
 _REDIS_LATEST_MS: Final = 2**48 - 1
 _DUPLICATE: Final = "Duplicate hash fields detected"
 
@@ -95,16 +96,10 @@ def read_expiring_hash(code: int, cursor: Cursor, settings: Settings) -> HashVal
     """Read a hash of one of the types in ``READERS``. It is an ordinary hash if no field has a time."""
     value = ExpiringHash(HashValue())
     value.is_compact = settings.compat_mode.family is Family.REDIS
-    for field, text, at_ms in READERS[code](cursor):
-        if not value.put_keeping_time(field, text, settings):
-            raise cursor.error(_DUPLICATE)
-        if at_ms is not None:
-            value.set_expiry(field, at_ms)
+    if not value.load(READERS[code](cursor), settings):
+        raise cursor.error(_DUPLICATE)
     if not len(value):
         raise EmptyValue
-    times = value.times
-    if isinstance(times, dict):
-        value.times = {name: times[name] for name in reversed(list(times))}  # Equal times keep their order.
     return value if len(value.times) else HashValue.of(value.fields, settings)
 
 
@@ -113,9 +108,10 @@ def skip_expiring_hash(code: int, cursor: Cursor) -> tuple[int, int]:
     fields: set[bytes] = set()
     size = 0
     for field, text, _at_ms in READERS[code](cursor):
-        if field in fields:
-            raise cursor.error(_DUPLICATE)
+        count = len(fields)
         fields.add(field)
+        if len(fields) == count:
+            raise cursor.error(_DUPLICATE)
         size += len(field) + len(text)
     if not fields:
         raise EmptyValue
@@ -146,9 +142,13 @@ def cut_expiring_hashes(cursor: Cursor, most: int) -> list[tuple[bytes, bytes, i
     return rows
 
 
-def have_all_fields_expired(code: int, cursor: Cursor, now_ms: int) -> bool:
-    """Return whether each field of such a hash has a time before ``now_ms``. Reading stops at the first other one."""
-    return all(at_ms is not None and at_ms < now_ms for _field, _text, at_ms in READERS[code](cursor))
+def have_all_fields_expired(body: bytes, now_ms: int) -> bool:
+    """Return whether each field of such a hash has a time before ``now_ms``. ``body`` has its type code too."""
+    if body[0] == _VALKEY_TYPE and len(body) > _TIME.size:  # It ends with the last field's time, which mostly decides.
+        last_ms: int = _TIME.unpack_from(body, len(body) - _TIME.size)[0]
+        if last_ms == -1 or last_ms >= now_ms:
+            return False
+    return all(at_ms is not None and at_ms < now_ms for _field, _text, at_ms in READERS[body[0]](Cursor(body, 1)))
 
 
 # Writing --------------------------------------------------------------------------------------------------------

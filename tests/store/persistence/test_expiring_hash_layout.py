@@ -11,8 +11,12 @@ from cluster.base.compat.families import Family
 from cluster.base.errors import RdbError
 from cluster.base.native.listpack_entries import encode_listpack
 from cluster.base.native.rdb_strings import encode_string
-from cluster.store.keyspace.expiring_hashes import LATEST_MS
+from cluster.base.settings import Settings
+from cluster.store.keyspace.expiring_hashes import LATEST_MS, ExpiringHash
+from cluster.store.keyspace.hashes import HashValue
+from cluster.store.keyspace.members import SMALL_MEMBERS
 from cluster.store.persistence.dump_payload import dump, restore
+from cluster.store.persistence.expiring_hash_layout import have_all_fields_expired
 from cluster.store.persistence.rdb_entries import EntryParser
 from cluster.store.persistence.rdb_reader import Progress
 
@@ -110,3 +114,29 @@ def test_damaged_key_in_a_run_of_expiring_hashes_is_named() -> None:
     file = file_of(80, entry(b"a", SOUND[0][0]) * 2 + entry(b"bad", b"\x16\1\1a\1x" + time(-2)))
     with pytest.raises(RdbError, match=r"key 'bad'.*invalid expireAt"):
         list(EntryParser(len(file)).portions(io.BytesIO(file)))
+
+
+@pytest.mark.parametrize(
+    ("times", "has_expired"), [((5, 9), True), ((5, 10), False), ((10, 5), False), ((5, -1), False), ((-1, 5), False)]
+)
+def test_hash_has_expired_only_if_each_field_has(times: tuple[int, int], has_expired: bool) -> None:
+    body = b"\x16\2\1a\1x" + time(times[0]) + b"\1b\1y" + time(times[1])
+    assert have_all_fields_expired(body, 10) == has_expired
+
+
+@pytest.mark.parametrize("count", [3, 4, SMALL_MEMBERS, SMALL_MEMBERS + 1])
+@pytest.mark.parametrize(("most_entries", "longest"), [(3, 64), (512, 2), (512, 3)])
+def test_loaded_hash_equals_one_that_is_built_field_by_field(count: int, most_entries: int, longest: int) -> None:
+    settings = Settings(hash_max_listpack_entries=most_entries, hash_max_listpack_value=longest)
+    rows = [(b"%d" % number, b"v", [None, 0, 7, 7][number % 4]) for number in range(count)]
+    loaded, built = ExpiringHash(HashValue()), ExpiringHash(HashValue())
+    for field, text, at_ms in rows:
+        built.put(field, text, settings)
+        if at_ms is not None:
+            built.set_expiry(field, at_ms)
+
+    assert loaded.load(iter(rows), settings)
+
+    found = [(v.is_compact, type(v.times), dict(v.fields.items()), dict(v.times.items())) for v in (loaded, built)]
+    assert found[0] == found[1]
+    assert not ExpiringHash(HashValue()).load(iter([*rows, rows[0]]), settings)
