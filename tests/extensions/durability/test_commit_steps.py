@@ -308,7 +308,7 @@ def test_a_new_term_forgets_the_progress_the_lease_and_the_partition_of_the_last
     assert (commits.progress, commits.committed, commits.answered_ms, commits.partitioned_ms) == ({}, 0, 0, 0)
     assert master.shard.position == (TERM, 0) and not commits.has_majority_since(0)
     commits.append_marker(master.now_ms)
-    assert not commits.expects_ack(master.now_ms)
+    assert not commits.delays_marker(master.now_ms)
     master.ack()
     assert commits.committed == 0 and not commits.is_marker_due
 

@@ -36,9 +36,7 @@ def test_delay_ends_with_the_return_of_the_last_client() -> None:
 
 
 @pytest.mark.parametrize(("sync_ms", "patience_ms"), [(0, BATCH_MS), (20, BATCH_MS + 25)])
-def test_replicas_are_near_if_they_answer_within_about_one_more_sync(
-    sync_ms: int, patience_ms: int
-) -> None:
+def test_replicas_are_near_if_they_answer_within_about_one_more_sync(sync_ms: int, patience_ms: int) -> None:
     near, far = committed_after(sync_ms, patience_ms), committed_after(sync_ms, patience_ms + 1)
     for group in near, far:
         group.note_sync(100, 100 + sync_ms)
