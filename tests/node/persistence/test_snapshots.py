@@ -64,13 +64,14 @@ def test_a_child_is_killed_before_its_parent_without_oom_score_adj() -> None:
 @pytest.mark.parametrize(
     ("silent_bytes", "silent_cpu_s", "is_interrupted"),
     [(2 << 20, 3600.0, False), (1024, 3600.0, True), (2 << 20, 0.0, True)],
-    ids=["short", "many bytes", "much processor time"],
+    ids=["short", "many bytes", "much CPU time"],
 )
 def test_no_client_notices_a_short_load(
     silent_bytes: int, silent_cpu_s: float, is_interrupted: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """redis-server serves no client before it has loaded loading-process-events-interval-bytes."""
     monkeypatch.setattr(snapshot_loader, "_SILENT_CPU_S", silent_cpu_s)
+    monkeypatch.setattr("cluster.node.time_share.TimeShare.has_time", lambda _share: False)  # On any machine.
     with ServerHarness(dir=str(tmp_path), loading_process_events_interval_bytes=silent_bytes) as bench:
         server = bench.server
         client = bench.connect()
