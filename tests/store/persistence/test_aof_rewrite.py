@@ -157,6 +157,20 @@ def test_switched_on_at_a_bad_time_it_waits(tmp_path: Path, reason: str) -> None
     assert bench.finish_rewrite().success
 
 
+@pytest.mark.slow
+def test_a_leftover_temporary_incr_file_is_replaced_and_not_truncated(tmp_path: Path) -> None:
+    """A power cut can undo a truncation, which would bring back the commands of a rewrite that was given up."""
+    bench, leftover = make(tmp_path), tmp_path / "appendonlydir" / "temp-appendonly.aof.incr"
+    leftover.parent.mkdir()
+    leftover.write_bytes(SELECT_0)
+
+    with leftover.open("rb") as former:
+        assert bench.aof.start()
+        assert former.read() == SELECT_0
+
+    assert bench.finish_rewrite().success
+
+
 @pytest.mark.ci
 def test_switched_off_it_is_complete_and_the_child_goes(tmp_path: Path) -> None:
     bench = opened(tmp_path, rdb_key_save_delay=60_000_000)

@@ -90,7 +90,7 @@ MUTATIONS = [
         "",
         "refusals count although the port has accepted a connection since",
         "crashes-of-most",
-        10,
+        15,
     ),
     Mutation(
         "firewall-is-a-crash",

@@ -388,8 +388,8 @@ MUTATIONS = [
         "self._remove_in_background([directory.path(name)])  # A power",
         "pass  # A power",
         "a power cut brings back the writes of a rewrite that was given up",
-        "storage-timings",
-        9,
+        test="tests/store/persistence/test_aof_rewrite.py::"
+        "test_a_leftover_temporary_incr_file_is_replaced_and_not_truncated",
     ),
     Mutation(
         "start-opens-first-increment",
