@@ -105,9 +105,14 @@ class ExpiringHash(HashValue):
         self.fields, self.times = fields, times
         if len(fields) == SMALL_MEMBERS and not self._load_rest(rows, settings):
             return False
-        if self.times is times:
-            self.times = dict(reversed(times.items()))  # Equal times keep their order.
+        self._reverse_times()
         return True
+
+    def _reverse_times(self) -> None:
+        """Let equal times keep the order of the file. Within ``load``, mypyc would take ``times`` for a dict."""
+        times = self.times
+        if isinstance(times, dict):
+            self.times = dict(reversed(times.items()))
 
     def _load_rest(self, rows: Iterator[tuple[bytes, bytes, int | None]], settings: Settings) -> bool:
         for field, text, at_ms in rows:
