@@ -8,7 +8,10 @@ from contextlib import contextmanager
 import hiredis
 import pytest
 
+from cluster.base import clock
 from cluster.base.errors import CommandError
+from cluster.extensions.durability.group_commit import DELAY_MS_MAX
+from cluster.node.durable.adapter import DurableMode
 from cluster.simulation.clients.connection import Reply, Word
 from cluster.simulation.machines.node import PORT, Node
 from cluster.simulation.system.network import LOOPBACK, Endpoint
@@ -258,4 +261,19 @@ def test_durable_writers_that_begin_during_each_others_syncs_come_to_share_one()
 def test_durable_write_waits_at_most_a_quarter_of_a_sync_for_a_client_that_does_not_return() -> None:
     (first,), (second,) = latencies_on_slow_disks(40, [0, 20], writes=1)
     assert first < 1.25 * 40
+    assert 20 + second <= first + 1.25 * 40 + 8
+
+
+def test_delayed_durable_write_goes_on_although_the_delay_ends_within_an_iteration(monkeypatch) -> None:
+    second_step = DurableMode.store_and_acknowledge
+
+    def late_second_step(mode: DurableMode) -> bool:
+        late_ms = clock.monotonic_ms() + DELAY_MS_MAX
+        with monkeypatch.context() as patch:
+            if mode.engine.is_batching:
+                patch.setattr(clock, "monotonic_ms", lambda: late_ms)
+            return second_step(mode)
+
+    monkeypatch.setattr(DurableMode, "store_and_acknowledge", late_second_step)
+    (first,), (second,) = latencies_on_slow_disks(40, [0, 20], writes=1)
     assert 20 + second <= first + 1.25 * 40 + 8
