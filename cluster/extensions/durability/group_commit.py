@@ -19,6 +19,8 @@ BATCH_MS: Final = 3
 SLOW_SYNC_MS: Final = 2
 """From this duration on, a sync costs the replies more than another event-loop iteration costs the master."""
 DELAY_MS_MAX: Final = 10
+ACK_WAIT_MS_MAX: Final = 100
+"""Heartbeats wait too. After one stalled sync, a lost acknowledgement must not stop them for as long again."""
 _DELAYS_PER_SYNC: Final = 4
 _NEVER_MS: Final = 1 << 40
 
@@ -65,7 +67,8 @@ class GroupCommit:
 
     def expects_ack(self, marked_ms: int, now_ms: int) -> bool:
         """Return whether the uncommitted marker of ``marked_ms`` will probably be committed in a moment."""
-        return max(self._answer_ms, now_ms - max(marked_ms, self._synced_ms)) <= self._patience_ms()
+        waited_ms = now_ms - max(marked_ms, self._synced_ms)
+        return waited_ms <= ACK_WAIT_MS_MAX and max(self._answer_ms, waited_ms) <= self._patience_ms()
 
     def expects_clients(self, now_ms: int) -> bool:
         """Return whether clients of the last commit will probably send their next requests in a moment."""

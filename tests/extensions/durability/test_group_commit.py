@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.extensions.durability.group_commit import BATCH_MS, DELAY_MS_MAX, SLOW_SYNC_MS, GroupCommit
+from cluster.extensions.durability.group_commit import (
+    ACK_WAIT_MS_MAX,
+    BATCH_MS,
+    DELAY_MS_MAX,
+    SLOW_SYNC_MS,
+    GroupCommit,
+)
 
 
 def committed_after(sync_ms: int, answer_ms: int = 0) -> GroupCommit:
@@ -43,3 +49,10 @@ def test_replicas_are_near_if_they_answer_within_about_one_more_sync(sync_ms: in
     assert near.expects_ack(100, 100 + sync_ms + patience_ms)
     assert not near.expects_ack(100, 100 + sync_ms + patience_ms + 1)
     assert not far.expects_ack(100, 100 + sync_ms)
+
+
+def test_lost_acknowledgement_after_a_stalled_sync_delays_the_next_marker_only_briefly() -> None:
+    group = committed_after(1)
+    group.note_sync(100, 30_000)
+    assert group.expects_ack(100, 30_000 + ACK_WAIT_MS_MAX)
+    assert not group.expects_ack(100, 30_000 + ACK_WAIT_MS_MAX + 1)
