@@ -27,7 +27,6 @@ from cluster.admin.loading.payloads import (
     Format,
     chunk_command,
     entry_of,
-    is_plain,
     module_of,
     sealed,
     single_keys,
@@ -138,7 +137,7 @@ class KeyLoader:
 
     def check(self, entry: Entry) -> None:
         """Raise CannotHold unless the target can store a value. A value that loses a part counts as left out."""
-        if is_plain(entry) or entry.is_chunk or self.format.is_surely_held(entry):
+        if self.format.plain_version(entry) or entry.is_chunk or self.format.is_surely_held(entry):
             return
         self.format.check(entry)
         if (entry.database, entry.key) not in self._changed_keys:
@@ -228,8 +227,8 @@ class KeyLoader:
         small, requests, large = [], [], []
         for entry in entries:
             key, expire_ms = entry.key, entry.expire_ms
-            if is_plain(entry):
-                payload = sealed(entry.body)
+            if version := self.format.plain_version(entry):
+                payload = sealed(entry.body, version)
             elif entry.is_chunk:
                 small.append(entry)
                 requests.append((key, chunk_command(key, entry.body[1:]) + options))

@@ -102,6 +102,16 @@ class Format:
         versions = frozenset.intersection(*map(_versions_read_by, infos))
         return cls(versions, any(map(is_hashslot, infos)), bulk_bytes, request_bytes - _REQUEST_ROOM)
 
+    def plain_version(self, entry: Entry) -> int:
+        """Return the version under which one RESTORE takes a value unchanged and unchecked, or 0. Most have one."""
+        body = entry.body
+        if len(entry.key) + len(body) + entry.size >= _SMALL_BYTES:
+            return 0
+        if body[0] in _PLAIN_TYPES:
+            return RDB_VERSION
+        version = _expiring_hash_version(body[0], entry.version)
+        return version if version in self.versions else 0
+
     def payload(self, entry: Entry) -> bytes:
         """Return the payload for RESTORE. Raises CannotHold."""
         code = entry.body[0]
@@ -152,9 +162,8 @@ class Format:
     def is_surely_held(self, entry: Entry) -> bool:
         """Return whether a value has a usual type and size. Only the others need ``check``."""
         is_small = len(entry.key) + len(entry.body) + entry.size < _SMALL_BYTES
-        if entry.body[0] in _EXPIRING_HASH_TYPES:
-            return is_small and _expiring_hash_version(entry.body[0], entry.version) in self.versions
-        return is_small and entry.body[0] in _USUAL_TYPES and not self._has_reserved_names(entry)
+        is_usual = is_small and entry.body[0] in _USUAL_TYPES and not self._has_reserved_names(entry)
+        return is_usual or bool(self.plain_version(entry))
 
     def check(self, entry: Entry) -> None:
         """Raise CannotHold unless the target can store the value. Only the target knows whether it has a module."""
@@ -188,11 +197,6 @@ class Format:
                 yield command
             else:
                 yield from ((*command[:2], *command[start : start + step]) for start in range(2, len(command), step))
-
-
-def is_plain(entry: Entry) -> bool:
-    """Return whether every target takes a value with one RESTORE of ``sealed(entry.body)``. Most values are plain."""
-    return entry.body[0] in _PLAIN_TYPES and len(entry.key) + len(entry.body) + entry.size < _SMALL_BYTES
 
 
 def _lowest_version(entry: Entry) -> int:

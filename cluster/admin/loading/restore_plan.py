@@ -17,7 +17,7 @@ from cluster.admin.errors import Refused
 from cluster.admin.loading.key_loader import KeyLoader, Presence, bounded, key_name, key_text
 from cluster.admin.loading.key_router import KeyRouter
 from cluster.admin.loading.libraries import compare_libraries
-from cluster.admin.loading.payloads import CannotHold, Entry, count_keys, has_expired, is_plain, shape_of
+from cluster.admin.loading.payloads import CannotHold, Entry, count_keys, has_expired, shape_of
 from cluster.admin.loading.restore_capacity import Needs, SampledShapes, require_capacity
 from cluster.admin.loading.restore_coverage import slots_to_spare, uncovered_slots
 from cluster.admin.loading.restore_files import Portion, RestoreFiles, Unreadable
@@ -154,6 +154,7 @@ def _count(files: RestoreFiles, read: _Reader, loader: KeyLoader | None, options
     find_shape = shape_of if decodes_all else SampledShapes().of if plan.needs.has_limit else None
     # The keys in a chunk are only counted. Not even streams are decoded then, which is too little before a deletion.
     routes = loader.routes() if loader and selection.is_everything and not (find_shape or deletes) else b""
+    plain_version = loader.format.plain_version if loader and not find_shape else None
 
     def admit(slot: int, entry: Entry) -> bool:
         try:
@@ -169,7 +170,7 @@ def _count(files: RestoreFiles, read: _Reader, loader: KeyLoader | None, options
     for portion in read(routes):
         chosen = _chosen(portion, selection)
         alive = _alive(chosen, now_ms)
-        held = [pair for pair in alive if (find_shape is None and is_plain(pair[1])) or admit(*pair)]
+        held = [pair for pair in alive if (plain_version is not None and plain_version(pair[1])) or admit(*pair)]
         if find_shape is None:
             plan.needs.add_roughly(held)
         plan.expired += len(chosen) - len(alive)
