@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from cluster.extensions.history.wording import counted
+from cluster.base.plurals import counted
 
 __all__ = ["counted", "listed", "short_bytes", "short_count"]
 

@@ -246,7 +246,6 @@ def run_shrink(context: Context, arguments: argparse.Namespace) -> bool:
 def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
     from cluster.admin.continuous.commands import restorable, run_list
     from cluster.admin.loading.restore import restore
-    from cluster.admin.loading.restore_offline import restore_offline
     from cluster.admin.loading.restore_plan import RestoreOptions
     from cluster.admin.loading.selection import parse_slots
 
@@ -254,6 +253,8 @@ def run_restore(context: Context, arguments: argparse.Namespace) -> bool:
     if arguments.list or arguments.find:
         return run_list(context, arguments)
     if arguments.offline or arguments.dbfilename:
+        from cluster.admin.loading.restore_offline import restore_offline
+
         selections = arguments.slots, arguments.match, arguments.missing, arguments.overwrite, arguments.users
         if not arguments.offline or len(paths) != 1 or any(selections) or arguments.skip_unreadable or arguments.at:
             usage = cli_command("restore", "--offline", Placeholder("directory of the node"), Placeholder("file"))

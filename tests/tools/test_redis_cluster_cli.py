@@ -354,3 +354,14 @@ def test_reshard_starts_without_the_modules_of_values_and_of_other_commands() ->
     )
     loaded = {name for name in done.stdout.split() if name.startswith(unneeded)}
     assert loaded <= {"cluster.store.persistence", "cluster.store.persistence.rdb_format"}  # Its constants.
+
+
+@pytest.mark.slow
+def test_restore_of_an_rdb_file_starts_without_the_modules_of_manifests_and_of_the_server() -> None:
+    code = (
+        "import sys, cluster.admin.commands, cluster.admin.loading.restore as restore; "
+        "restore.find_files(['dump.rdb']); print(*sys.modules)"
+    )
+    done = subprocess.run([sys.executable, "-c", code], cwd=REPOSITORY, capture_output=True, text=True, check=True)
+
+    assert not {"msgspec", "cluster.extensions.history", "cluster.store.keyspace.keyspace"} & set(done.stdout.split())

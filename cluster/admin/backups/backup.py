@@ -13,17 +13,8 @@ import attrs
 
 from cluster.admin.address import Address
 from cluster.admin.backups.directory import NewDirectory
-from cluster.admin.backups.manifest import (
-    FORMAT_VERSION,
-    FUNCTIONS_NAME,
-    MANIFEST_NAME,
-    USERS_NAME,
-    File,
-    Manifest,
-    ShardFile,
-    SingleServer,
-    manifest_text,
-)
+from cluster.admin.backups.file_names import FUNCTIONS_NAME, MANIFEST_NAME, USERS_NAME
+from cluster.admin.backups.manifest import FORMAT_VERSION, File, Manifest, ShardFile, SingleServer, manifest_text
 from cluster.admin.backups.plan import ShardPlan
 from cluster.admin.backups.point_in_time import PointInTime, capture_point_in_time, cause_of
 from cluster.admin.backups.series import Series

@@ -13,7 +13,8 @@ import re
 from collections.abc import Iterable
 from typing import Self
 
-from cluster.admin.backups.manifest import MANIFEST_NAME, File
+from cluster.admin.backups.file_names import MANIFEST_NAME
+from cluster.admin.backups.manifest import File
 from cluster.admin.errors import Refused, refusing_os_errors
 from cluster.base.files.atomic_files import sync_directory
 from cluster.base.machine import MACHINE

@@ -20,14 +20,12 @@ from typing import Annotated, BinaryIO, Final, TypeAlias, cast
 import attrs
 import msgspec
 
+from cluster.admin.backups.file_names import MANIFEST_NAME
 from cluster.admin.errors import Refused, refusing_os_errors
 from cluster.base.machine import MACHINE
 from cluster.slots.hashing import SLOT_COUNT
 
 FORMAT_VERSION: Final = 1
-MANIFEST_NAME: Final = "manifest.json"
-FUNCTIONS_NAME: Final = "functions.dump"
-USERS_NAME: Final = "users.acl"
 _MANIFEST_BYTES_MAX: Final = 64 << 20
 
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]

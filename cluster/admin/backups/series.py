@@ -14,7 +14,8 @@ import stat
 import time
 from typing import Final, Self
 
-from cluster.admin.backups.manifest import FUNCTIONS_NAME, MANIFEST_NAME, USERS_NAME, Manifest, read_manifest, verify
+from cluster.admin.backups.file_names import FUNCTIONS_NAME, MANIFEST_NAME, USERS_NAME
+from cluster.admin.backups.manifest import Manifest, read_manifest, verify
 from cluster.admin.backups.rotation import Backup, Verdict, decide_retention
 from cluster.admin.console import Console
 from cluster.admin.errors import Refused, refusing_os_errors

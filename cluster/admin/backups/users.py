@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from cluster.admin.backups.manifest import USERS_NAME
+from cluster.admin.backups.file_names import USERS_NAME
 from cluster.admin.backups.point_in_time import cause_of
 from cluster.admin.connection import Link
 from cluster.admin.errors import ReplyError

@@ -11,15 +11,8 @@ import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
-from cluster.admin.backups.manifest import (
-    FORMAT_VERSION,
-    MANIFEST_NAME,
-    USERS_NAME,
-    File,
-    Manifest,
-    ShardFile,
-    manifest_text,
-)
+from cluster.admin.backups.file_names import MANIFEST_NAME, USERS_NAME
+from cluster.admin.backups.manifest import FORMAT_VERSION, File, Manifest, ShardFile, manifest_text
 from cluster.admin.backups.users import user_lines
 from cluster.admin.console import Console
 from cluster.admin.continuous import replay

@@ -8,12 +8,11 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import attrs
 
 from cluster.admin.address import Address
-from cluster.admin.backups.manifest import ShardFile
 from cluster.admin.errors import Refused
 from cluster.admin.loading.key_loader import BATCH_BYTES, KeyLoader
 from cluster.admin.loading.payloads import Entry, Shape, has_exact_size, shape_of
@@ -21,6 +20,9 @@ from cluster.admin.nodes.databases import total_keys
 from cluster.admin.nodes.memory import used_bytes
 from cluster.admin.nodes.versions import is_hashslot
 from cluster.slots.hashing import SLOT_COUNT
+
+if TYPE_CHECKING:
+    from cluster.admin.backups.manifest import ShardFile
 
 _MB: Final = 1 << 20
 _HIGHEST_ESTIMATE_PERCENT: Final = 160

@@ -7,11 +7,11 @@ in use lacks a user, an operator has presumably deleted it, so it is restored on
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
 import attrs
 
 from cluster.admin.address import Address
-from cluster.admin.backups.manifest import Manifest
 from cluster.admin.connection import call
 from cluster.admin.errors import NodeError, ReplyError
 from cluster.admin.loading.key_loader import KeyLoader
@@ -23,6 +23,9 @@ from cluster.admin.nodes.user_rules import differ, has_salted_password, portable
 from cluster.admin.nodes.versions import is_hashslot
 from cluster.admin.passwords import without_hashes
 from cluster.admin.printable import printable_name
+
+if TYPE_CHECKING:
+    from cluster.admin.backups.manifest import Manifest
 
 
 @attrs.define

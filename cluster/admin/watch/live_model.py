@@ -23,6 +23,7 @@ from cluster.admin.nodes.node_table import NodeRow, count_rows
 from cluster.admin.printable import printable_name
 from cluster.admin.slots.migration_jobs import Job
 from cluster.admin.watch.live_answers import Answer
+from cluster.base.plurals import counted
 from cluster.extensions.history import events as noted
 from cluster.extensions.history import wording
 from cluster.gossip.extensions.causes import Cause
@@ -417,7 +418,7 @@ class LiveModel:
             for job in answer.jobs or ():
                 if job.state == "success" or job.name in had_ended or (job.is_open and job.name in were_open):
                     continue
-                slots = wording.counted(len(job.slots), "slot")
+                slots = counted(len(job.slots), "slot")
                 move = f"A migration of {slots} from {address} to {self._name(job.target_id, after)}"
                 if job.is_open:
                     yield Severity.NOTE, f"{move} is under way"
@@ -432,7 +433,7 @@ class LiveModel:
         )
         lost = sum(old is not None and new is None for old, new in zip(before.owners, after.owners, strict=True))
         if lost:
-            yield Event(now_ms, Severity.BAD, f"{wording.counted(lost, 'slot')} without owner")
+            yield Event(now_ms, Severity.BAD, f"{counted(lost, 'slot')} without owner")
         for (old, new), count in () if self._event_reports else moves.items():
             then = before.nodes.get(new)
             if then is not None and then.master_id == old:
@@ -445,7 +446,7 @@ class LiveModel:
                     self.events.pop()
             self._growing = (old, new, total)
             source, target = (self._name(node_id, before, after) for node_id in (old, new))
-            yield Event(now_ms, Severity.NOTE, f"{wording.counted(total, 'slot')} moved from {source} to {target}")
+            yield Event(now_ms, Severity.NOTE, f"{counted(total, 'slot')} moved from {source} to {target}")
 
     def _name(self, node_id: str, *pictures: ClusterSnapshot) -> str:
         return next((str(picture.nodes[node_id].address) for picture in pictures if node_id in picture.nodes), node_id)

@@ -16,7 +16,7 @@ from cluster.admin.amounts import short_bytes, short_count
 from cluster.admin.cluster_table import Member, Piece, Row, Tone
 from cluster.admin.slots.migration_jobs import Job, progress_text
 from cluster.admin.watch.live_model import ClusterSnapshot, Event, NodeState, Severity, Shard
-from cluster.extensions.history.wording import counted
+from cluster.base.plurals import counted
 from cluster.slots.hashing import SLOT_COUNT
 
 Line: TypeAlias = list[tuple[str, str]]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
+from cluster.base.plurals import counted
 from cluster.extensions.history.events import Event, EventKind
 from cluster.gossip.extensions.causes import Cause, Loss
 
@@ -132,7 +133,3 @@ def _lost_writes(event: Event) -> str:
     if not count and not event.has_more_lost:
         return "none"
     return f"{'more than ' if event.has_more_lost else ''}{count} (see lost-writes)"
-
-
-def counted(count: int, noun: str) -> str:
-    return f"{count} {noun}{'' if count == 1 else 's'}"

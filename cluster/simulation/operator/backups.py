@@ -6,7 +6,7 @@ import fnmatch
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.admin.backups.manifest import USERS_NAME
+from cluster.admin.backups.file_names import USERS_NAME
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.items import Item, Value
 from cluster.simulation.machines.cli import RUN_MS_MAX, Cli, contact

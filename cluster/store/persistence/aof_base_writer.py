@@ -15,7 +15,7 @@ import heapq
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, groupby, islice
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import hiredis
 
@@ -28,7 +28,6 @@ from cluster.base.native.table import PackedValue
 from cluster.slots.ledger import line_command
 from cluster.store.keyspace.expiring_hashes import ExpiringHash
 from cluster.store.keyspace.hashes import HashValue
-from cluster.store.keyspace.keyspace import Keyspace
 from cluster.store.keyspace.lists import ListValue
 from cluster.store.keyspace.packed import unpack
 from cluster.store.keyspace.sets import SetValue
@@ -45,6 +44,9 @@ from cluster.store.persistence.snapshot import (
     delay_save,
     write_snapshot,
 )
+
+if TYPE_CHECKING:
+    from cluster.store.keyspace.keyspace import Keyspace
 
 ITEMS_PER_COMMAND: Final = 64
 CHUNK_BYTES: Final = 1 << 16

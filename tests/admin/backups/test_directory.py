@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from cluster.admin.backups.directory import NewDirectory
-from cluster.admin.backups.manifest import MANIFEST_NAME, Manifest, ShardFile, manifest_text, read_manifest, verify
+from cluster.admin.backups.file_names import MANIFEST_NAME
+from cluster.admin.backups.manifest import Manifest, ShardFile, manifest_text, read_manifest, verify
 from cluster.admin.errors import Refused
 
 
