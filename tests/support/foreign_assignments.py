@@ -1,10 +1,13 @@
 """Finds the statements by which a module assigns to a field of a part of ``Server``."""
 
 import ast
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+
+_Assignment = tuple[ast.expr, ast.expr | None, ast.stmt | ast.expr]
+_Aliases = dict[str, list[str]]
 
 
-def assigned_fields(source: str) -> Iterator[tuple[str, ast.stmt]]:
+def assigned_fields(source: str) -> Iterator[tuple[str, ast.stmt | ast.expr]]:
     """Yield paths such as ``saving.saver.saves``, each with its statement.
 
     Aliases are followed: local ones, and those that a module keeps in an attribute of ``self``.
@@ -22,26 +25,28 @@ def assigned_fields(source: str) -> Iterator[tuple[str, ast.stmt]]:
                 yield ".".join([*owner, target.attr]), statement
 
 
-def _assignments(function):
+def _assignments(function: ast.AST) -> Iterator[_Assignment]:
+    pairs: Sequence[tuple[ast.expr, ast.expr | None]]
     for node in ast.walk(function):
         match node:
             case ast.Assign(targets=targets, value=value):
                 pairs = [(target, value) for target in targets]
-            case ast.AnnAssign(target=target, value=value) | ast.NamedExpr(target=target, value=value):
-                pairs = [(target, value)]
-            case ast.AugAssign(target=target):
-                pairs = [(target, None)]
+            case ast.AnnAssign() | ast.NamedExpr():
+                pairs = [(node.target, node.value)]
+            case ast.AugAssign():
+                pairs = [(node.target, None)]
             case _:
                 continue
-        for target, value in pairs:
-            if isinstance(target, ast.Tuple):
-                values = value.elts if isinstance(value, ast.Tuple) else [None] * len(target.elts)
-                yield from ((*pair, node) for pair in zip(target.elts, values, strict=False))
+        for left, right in pairs:
+            if not isinstance(left, ast.Tuple):
+                yield left, right, node
+            elif isinstance(right, ast.Tuple):
+                yield from ((*pair, node) for pair in zip(left.elts, right.elts, strict=False))
             else:
-                yield target, value, node
+                yield from ((each, None, node) for each in left.elts)
 
 
-def _aliases(assignments, known):
+def _aliases(assignments: Sequence[_Assignment], known: _Aliases) -> _Aliases:
     aliases = dict(known)
     for target, value, _statement in assignments:
         if (name := _name(target)) and (path := _path(value, aliases)):
@@ -49,7 +54,7 @@ def _aliases(assignments, known):
     return aliases
 
 
-def _name(node):
+def _name(node: ast.expr | None) -> str | None:
     match node:
         case ast.Name(id=name):
             return name
@@ -58,13 +63,13 @@ def _name(node):
     return None
 
 
-def _path(node, aliases):
+def _path(node: ast.expr | None, aliases: _Aliases) -> list[str] | None:
     """Return the attributes that lead from the server to an expression, or None if it does not start there."""
     match node:
         case ast.Name(id="server") | ast.Attribute(attr="server" | "_server"):
             return []
-        case _ if _name(node) in aliases:
-            return aliases[_name(node)]
+        case _ if (alias := _name(node)) is not None and alias in aliases:
+            return aliases[alias]
         case ast.Attribute(value=value, attr=name) if (path := _path(value, aliases)) is not None:
             return [*path, name]
     return None
