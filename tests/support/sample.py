@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-ONE_IN: Final = 28
+ONE_IN: Final = 40
 _SOURCE_SUFFIXES: Final = (".py", ".c", ".h", ".lua", ".json", ".js")
 
 
