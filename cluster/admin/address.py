@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import socket
 from typing import NamedTuple
-from urllib.parse import unquote
 
 from cluster.admin.errors import NotAnAddress, UsageError
 
@@ -67,6 +66,8 @@ def parse_url(text: str) -> Url:
 
 
 def _decoded(text: str) -> str | None:
+    from urllib.parse import unquote  # noqa: PLC0415 - Only a URL needs it, and each command imports this module.
+
     return unquote(text, errors="surrogateescape") or None
 
 

@@ -7,7 +7,6 @@ imports no library, and imports the code for addresses only when a command line 
 from __future__ import annotations
 
 import argparse
-import difflib
 import itertools
 import os
 import re
@@ -313,13 +312,20 @@ def _advice_on(name: str, option: Option) -> str:
     return f"\n{_usage(name)}" if option.flag in ("--host", "--port") else ""
 
 
+def _nearest(typed: str, names: list[str], likeness_min: float) -> list[str]:
+    """Return the most similar name, or none."""
+    import difflib  # noqa: PLC0415 - Only a mistake needs it.
+
+    return difflib.get_close_matches(typed, names, n=1, cutoff=likeness_min)
+
+
 def _refuse_unknown(parser: Parser, option: Option, advice: str = "") -> NoReturn:
     """Raise CommandLineError, and suggest the nearest option in the user's spelling. The value may be a password."""
     typed = _without_value(option.typed)
     stem = typed.lstrip(DASHES).lower().replace("_", "-")
     prefix = "--cluster-" if stem.startswith("cluster-") else "--"
     names = [flag.removeprefix("--") for flag in parser.options if flag.startswith("--")]
-    close = difflib.get_close_matches(stem.removeprefix("cluster-"), names, n=1)
+    close = _nearest(stem.removeprefix("cluster-"), names, 0.6)
     is_safe = close and (close[0] not in _DELETING_OPTIONS or close[0] == stem.removeprefix("cluster-"))
     suggestion = f" Did you mean {prefix}{close[0]}?" if is_safe else ""
     if not close:
@@ -426,7 +432,7 @@ def _usage(name: str) -> str:
 
 def _unknown_command(name: str, line: Line | None = None) -> str:
     begun = [known for known, command in COMMANDS.items() if command.deletes_data and known.startswith(name.lower())]
-    close = begun or difflib.get_close_matches(name.lower(), [*COMMANDS, "help"], n=1, cutoff=0.65)
+    close = begun or _nearest(name.lower(), [*COMMANDS, "help"], 0.65)
     is_safe = close and (close[0] == "help" or not COMMANDS[close[0]].deletes_data)
     advice = f"Did you mean '{close[0]}'?" if is_safe else f"Try: {called_name()} help"
     if name.lower() in _OTHER_NAMES:
