@@ -69,10 +69,17 @@ def process(ctx: Context, sender: Node, header: Header, gossip: Gossip) -> None:
         node = state.find(node_id)
         if node is None or node in (sender, state.myself, state.myself.master):
             continue
-        # A replica can be elected while the news of its removal is under way. Its former master would get the slots
-        # back, without its writes.
-        is_serving = node.slot_count > 0 and not node.is_suspected
-        if not is_serving and not ctx.hooks.removal_refusal(node):
+        if not _may_be_newly_elected(node, sender) and not ctx.hooks.removal_refusal(node):
             membership.forget(ctx, node_id, seconds)
             membership.delete_node(ctx, node)
             ctx.todo(SAVE_UPDATE)
+
+
+def _may_be_newly_elected(node: Node, sender: Node) -> bool:
+    """Return whether a node that ``sender`` has forgotten may have been elected before that news arrived.
+
+    Suppose that master A forgets its replica A1, which then replaces it. If the other nodes removed A1, A would get the
+    slots back without A1's writes. A repeats the news for the whole ban, so its shard cannot remove a failed A1 either.
+    """
+    is_responsive = node.has_address and not node.is_suspected
+    return node.slot_count > 0 and (is_responsive or node.shard_id == sender.shard_id)

@@ -95,14 +95,24 @@ def test_forgotten_node_extension_removes_nodes_except_the_receiver_its_master_a
     assert pong.forgotten == (() if compat_mode == "redis-7.0" else ((gone.node_id, 30),))
 
 
-@pytest.mark.parametrize("is_failed", [False, True])
-def test_forgotten_node_extension_removes_a_master_with_slots_only_if_it_is_suspected(is_failed: bool) -> None:
+@pytest.mark.parametrize(
+    ("flags", "shard_id", "is_removed"),
+    [
+        (NodeFlags(0), "", False),
+        (NodeFlags.FAIL, "", True),
+        (NodeFlags.NOADDR, "", True),
+        (NodeFlags.FAIL, SHARD, False),
+    ],
+)
+def test_forgotten_node_extension_removes_a_master_with_slots_only_if_unresponsive_and_of_another_shard(
+    flags: NodeFlags, shard_id: str, is_removed: bool
+) -> None:
     bench = EngineHarness()
     sender, master = map(bench.peer, "ab")
     bench.engine.context.assign_slot(0, master)
-    if is_failed:
-        master.flags |= NodeFlags.FAIL
+    master.flags |= flags
+    master.own_shard_id = shard_id
 
     answer(bench, sender, Gossip(shard_id=SHARD, forgotten=((master.node_id, 30),)))
 
-    assert (master.node_id not in bench.state.nodes) == is_failed
+    assert (master.node_id not in bench.state.nodes) == is_removed

@@ -79,3 +79,14 @@ def test_a_forget_that_spreads_after_the_election_of_its_replica_loses_no_write(
     perform(world, "expect node3 serving 3500; burst 300; wait 300; heal")
 
     assert world.nodes[0].master is world.nodes[3]
+
+
+@pytest.mark.slow
+def test_a_forget_that_spreads_while_its_elected_replica_is_suspected_loses_no_write() -> None:
+    world = World(1, compatible_with="valkey-9.1", cluster_blacklist_ttl=12)
+    perform(world, "cluster 2 1 1; clients log; wait 100; partition node0; send node0 CLUSTER FORGET id:node3")
+    perform(world, "expect node3 serving 3500; burst 300; wait 300; repair-network; wait 1000")
+
+    perform(world, "partition node3; wait 2500; heal")
+
+    assert world.nodes[0].master is world.nodes[3]
