@@ -180,6 +180,10 @@ In the everyday and per-command cases, all servers receive the same requests and
 Each case is compared with the best of Redis 7.0, Redis 8.8 and Valkey 9.1. The per-command samples are short, so
 their ratios vary between runs.
 
+During a save or a full sync, the slowest requests are those that wait for the fork. In a profile by `perf`, a fork
+costs about as much per page as in Valkey, but the node has 30 to 40 MB more, and the copy-on-write faults that follow
+take seven to eight times as long, because Python writes to every object that it uses.
+
 Besides its name and value, a key takes 27 bytes of header and 16 in the index, so that the table grows one
 bucket at a time and picks random keys in constant time. Cluster mode adds 16 bytes that link the keys of a slot,
 where Valkey has a table for each slot, and an expiry time adds 16.
