@@ -136,10 +136,12 @@ def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_
     wait_for_successor(silent)
     silent.resume()
 
-    restarted = master()
-    restarted.kill()
-    restarted.start()
-    wait_for_successor(restarted)
+    restarted, restarts = master(), []
+    while restarted.shard.leads:  # It may win the election after its restart itself.
+        restarted.kill()
+        restarted.start()
+        restarts.append(Cause.RESTART)
+        master()
 
     lonely = master()
     world.network.closed_ports.add((lonely.ip, PORT))  # The members still hear it on the bus.
@@ -148,7 +150,7 @@ def test_a_durable_shard_tells_silence_from_a_restart_and_from_a_master_without_
     world.repair_network()
     master()
 
-    assert cluster.causes() == [Cause.SILENCE, Cause.RESTART, Cause.NO_MAJORITY]
+    assert cluster.causes() == [Cause.SILENCE, *restarts, Cause.NO_MAJORITY]
     assert all(
         event.term and event.votes == 2 and event.loss is Loss.NONE for event in cluster.events(EventKind.FAILOVER)
     )
