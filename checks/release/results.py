@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import json
-import threading
-from collections.abc import Mapping
+import os
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -32,14 +34,13 @@ class Record:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._lock = threading.Lock()
 
     def read(self, step: str, fingerprint: str) -> Result | None:
         fields = self._load().get(step, {})
         return Result(**fields) if fields.pop("fingerprint", None) == fingerprint else None
 
     def write(self, step: str, fingerprint: str, result: Result) -> None:
-        with self._lock:
+        with _locked(self._path.parent):
             steps = self._load() | {step: {**result._asdict(), "fingerprint": fingerprint}}
             unfinished = self._path.with_suffix(".partial")
             unfinished.write_text(json.dumps(steps, indent=1, sort_keys=True) + "\n")
@@ -47,6 +48,17 @@ class Record:
 
     def _load(self) -> dict[str, dict[str, Any]]:
         return dict(json.loads(self._path.read_bytes())) if self._path.exists() else {}
+
+
+@contextlib.contextmanager
+def _locked(directory: Path) -> Iterator[None]:
+    """Wait until no other thread or process holds the lock of a directory."""
+    descriptor = os.open(directory, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield
+    finally:
+        os.close(descriptor)
 
 
 def has_passed(result: Result | None) -> bool:

@@ -1,8 +1,12 @@
-"""Runs the steps that have not yet passed on this source, and records each result as soon as the step ends."""
+"""Runs the steps that have not yet passed on this source, and records each result as soon as the step ends.
+
+Several runners can work in one checkout. Each leaves out a step that another one is running.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import signal
 import subprocess
@@ -55,9 +59,15 @@ class Runner:
         for step in steps:
             if self.stopping.is_set():
                 return
-            source = Source(self._root)
-            if not has_passed(self._record.read(step.name, source.fingerprint(step))):
-                self._run_step(step, source)
+            with (self._root / DIRECTORY / f"{step.name}.lock").open("wb") as lock:
+                try:
+                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                except BlockingIOError:
+                    print(f"{step.name}: left to the runner that has started it", flush=True)
+                    continue
+                source = Source(self._root)
+                if not has_passed(self._record.read(step.name, source.fingerprint(step))):
+                    self._run_step(step, source)
 
     def _run_step(self, step: Step, source: Source) -> None:
         log = Path(DIRECTORY, f"{step.name}.log")

@@ -20,6 +20,8 @@ class Step(NamedTuple):
     """Path prefixes of the tests, checks and pages that it uses. source.py adds their imports, and the server."""
     has_timeouts: bool = True
     """A step without timeouts runs at low priority beside the others, on the CPU time that they leave."""
+    ignores: tuple[str, ...] = ()
+    """Patterns of files that affect other steps, but not this one unless ``reads`` leads to them."""
 
 
 SCRIPTS: Final = "checks/release/scripts"
@@ -38,8 +40,16 @@ _TESTS_OF_C: Final = (
     "tests/store/persistence/test_kernel.py",
     "tests/store/persistence/test_lzf.py",
 )
+_WITHOUT_PYTEST: Final = ("tests/*.py", "examples/*")
+"""For a program that gets its test helpers only by import, and runs no example."""
+_WITHOUT_MAKE: Final = ("Makefile", "*.mk", f"{SCRIPTS}/*")
+WITHOUT_CLI: Final = ("cluster/admin/*", "tools/redis_cluster_cli.py")
+WITHOUT_PLUGIN: Final = ("hashslot/*", "kit/*")
+"""The server imports neither the CLI nor the plugin, as .importlinter ensures. The step `wheel` packages both."""
+_ONLY_THE_SERVER: Final = (*_WITHOUT_PYTEST, *WITHOUT_CLI, *WITHOUT_PLUGIN)
 _PYTHON: Final = ".venv/bin/python"
-_WITH_WHEEL: Final = "make build/wheel/.done && "
+_WITH_WHEEL: Final = "flock -o build/release/wheel-build.lock make build/wheel/.done && "
+"""With the lock, a second runner waits for the build, and does not start it again."""
 _WITH_PYPI: Final = f"{SCRIPTS}/reach pypi && "
 _PYTEST: Final = f"{_PYTHON} -m pytest -n ${{JOBS:-auto}} --dist loadfile --no-loadscope-reorder"
 _ON_WHEEL: Final = f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTEST} --tier release"
@@ -74,7 +84,8 @@ def _tests(group: str, command: str) -> Step:
 
 
 def _check(name: str, arguments: str) -> Step:
-    return Step(name, f"{_PYTHON} -m checks.{arguments}", (f"checks/{arguments.partition(' ')[0]}",))
+    reads = (f"checks/{arguments.partition(' ')[0]}",)
+    return Step(name, f"{_PYTHON} -m checks.{arguments}", reads, ignores=(*_WITHOUT_PYTEST, *_WITHOUT_MAKE))
 
 
 def _cross_wheel(name: str, target: str, tag: str) -> Step:
@@ -92,13 +103,15 @@ def _mutations(part: int) -> Step:
 def _generator(name: str, seed: int) -> Step:
     command = f"{_PYTHON} -m checks.generators --minutes {_GENERATOR_CPU_MINUTES} --seed {seed} {name}"
     reads = (SIMULATOR, "checks/generators.py", "docs/reference/known-issues.md")
-    return Step(f"simulate-{name.removeprefix('dense-')}", command, reads, has_timeouts=False)
+    ignores = (*_WITHOUT_PYTEST, *_WITHOUT_MAKE, *WITHOUT_PLUGIN)
+    return Step(f"simulate-{name.removeprefix('dense-')}", command, reads, has_timeouts=False, ignores=ignores)
 
 
 def _redis_suites(name: str, files: str) -> Step:
-    suites = f"HASHSLOT_PACKAGE=build/wheel {_PYTHON} -m checks.redis_suites {files}"
+    alone = "flock -o build/release/suite-ports.lock"  # The suites use fixed ports.
+    suites = f"HASHSLOT_PACKAGE=build/wheel {alone} {_PYTHON} -m checks.redis_suites {files}"
     command = f".ci/install-packages tcl && {_WITH_WHEEL}{suites}"
-    return Step(f"redis-{name}", command, ("checks/redis_suites/",))
+    return Step(f"redis-{name}", command, ("checks/redis_suites/",), ignores=_ONLY_THE_SERVER)
 
 
 def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
@@ -121,15 +134,19 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
             "follower-cost",
             f"{_WITH_WHEEL}HASHSLOT_PACKAGE=build/wheel {_PYTHON} -m checks.follower_cost",
             ("checks/follower_cost.py",),
+            ignores=_WITHOUT_PYTEST,
         ),
         _check("compare", "compare"),
-        Step("cli-faults", f"{_WITH_WHEEL}{cli_faults} --seed {seed}", ("checks/tool_faults",)),
+        Step(
+            "cli-faults", f"{_WITH_WHEEL}{cli_faults} --seed {seed}", ("checks/tool_faults",), ignores=_WITHOUT_PYTEST
+        ),
         _check("rolling-restart", f"rolling_restart --seed {seed}"),
         _check("bootstrap", f"forming --seed {seed}"),
         Step(
             "spurious-elections",
             f".ci/install-packages nftables && {_PYTHON} -m checks.busy_moments",
             ("checks/busy_moments.py",),
+            ignores=(*_WITHOUT_PYTEST, *_WITHOUT_MAKE),
         ),
         _check("upgrade", "upgrade"),
         Step("kubernetes", "make test-kubernetes", ("checks/kubernetes/", "docs/how-to/run-in-containers.md")),
@@ -149,7 +166,7 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         Step("sanitizer", "make test-sanitizer", (*_TESTS_OF_C, "tests/store/", "tests/commands/", "tests/node/")),
         Step("clients", f"{_WITH_PYPI}make test-clients ONLY=pypi", ("tests/clients/", SIMULATOR, *_MANUAL)),
         Step("clients-npm", f"{SCRIPTS}/reach npm && make test-clients ONLY=npm", ("tests/clients/", *_MANUAL)),
-        Step("fuzz", f"{_WITH_WHEEL}{fuzz}", ("tests/fuzz/",)),
+        Step("fuzz", f"{_WITH_WHEEL}{fuzz}", ("tests/fuzz/",), ignores=_ONLY_THE_SERVER),
         _redis_suites("unit", "type unit"),
         _redis_suites("integration", "integration"),
         _redis_suites("sentinel", "sentinel"),
@@ -157,8 +174,16 @@ def all_steps(minutes: float, seed: int, more_pythons: str) -> list[Step]:
         *(_redis_suites(f"cluster-{number}", files) for number, files in _SLOW_CLUSTER_FILES.items()),
         *(_mutations(part) for part in range(_MUTATION_PARTS)),
         *(_generator(name, seed) for name in GENERATORS),
-        Step("fault-matrix", "make fault-matrix", ("checks/fault_matrix/",), has_timeouts=False),
-        Step("models", ".ci/install-packages spin && checks/models/verify", ("checks/models/",), has_timeouts=False),
+        Step(
+            "fault-matrix", "make fault-matrix", ("checks/fault_matrix/",), has_timeouts=False, ignores=_WITHOUT_PYTEST
+        ),
+        Step(
+            "models",
+            ".ci/install-packages spin && checks/models/verify",
+            ("checks/models/", ".ci/install-packages"),
+            has_timeouts=False,
+            ignores=("*",),
+        ),
         _cross_wheel("wheel-musl", "x86_64-linux-musl", "musllinux*_x86_64"),
         _cross_wheel("wheel-arm", "aarch64-linux-gnu", "manylinux*_aarch64"),
     ]

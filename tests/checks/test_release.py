@@ -5,15 +5,16 @@ import re
 import shutil
 import subprocess
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from fnmatch import fnmatch
 
 import pytest
 
 from checks.release import results
-from checks.release.results import NOT_RUN, PASSED, Result
+from checks.release.results import NOT_RUN, PASSED, Record, Result
 from checks.release.runner import Runner
 from checks.release.source import Source
-from checks.release.steps import BUDGET_S, SCRIPTS, Step, all_steps
+from checks.release.steps import BUDGET_S, SCRIPTS, WITHOUT_CLI, WITHOUT_PLUGIN, Step, all_steps
 from tests.support.pages import REPOSITORY
 from tests.support.waiting import eventually
 
@@ -99,6 +100,78 @@ def test_a_change_repeats_the_steps_that_it_can_affect(root, changed, repeated):
     run(root, *steps)
     (root / changed).write_text(FILES.get(changed, "") + "# changed\n")
     assert run(root, *steps) == (repeated, [PASSED, PASSED])
+
+
+@pytest.mark.parametrize(
+    ("changed", "repeated"),
+    [
+        ("cluster/server.py", "chaos fuzz redis-unit simulate-random wheel"),
+        ("cluster/admin/reshard.py", "chaos simulate-random wheel"),
+        ("hashslot/ports.py", "chaos wheel"),
+        ("Makefile", "fuzz redis-unit wheel"),
+        ("tests/support/servers.py", "chaos wheel"),
+        ("tests/support/not_imported.py", "wheel"),
+        ("tests/support/failing_calls.c", "chaos fuzz redis-unit simulate-random wheel"),
+        ("checks/models/commit.pml", "models"),
+        (".ci/install-packages", "chaos fuzz models redis-unit simulate-random wheel"),
+    ],
+)
+def test_a_step_ignores_only_the_files_that_it_cannot_use(root, changed, repeated):
+    names = ("chaos", "fuzz", "models", "redis-unit", "simulate-random", "wheel")
+    steps = [step for step in all_steps(5, 0, "") if step.name in names]
+    (root / "checks/shared/writer.py").write_text("from tests.support import servers\n")
+    assert affected(root, steps, changed, "# changed\n") == repeated.split()
+
+
+def affected(root, steps, changed, text):
+    """Write a file, and return the names of the steps whose fingerprint that changes."""
+    before = Source(root)
+    (root / changed).parent.mkdir(parents=True, exist_ok=True)
+    (root / changed).write_text(text)
+    after = Source(root)
+    return sorted(step.name for step in steps if before.fingerprint(step) != after.fingerprint(step))
+
+
+def test_a_step_that_ignores_the_cli_or_the_plugin_does_not_import_it():
+    source = Source(REPOSITORY)
+    for patterns, package in ((WITHOUT_CLI, "cluster.admin"), (WITHOUT_PLUGIN, "hashslot")):
+        reads = {each for step in all_steps(5, 0, "") if set(patterns) <= set(step.ignores) for each in step.reads}
+        files = [name for name in source.used_by(Step("all", "", tuple(reads))) if name.endswith(".py")]
+        imports = re.compile(rf"^ *(?:from|import) {package}\b", re.MULTILINE)
+        assert "tests/support/sessions.py" in files
+        assert [name for name in files if imports.search((REPOSITORY / name).read_text())] == []
+
+
+def test_new_figures_in_the_readme_affect_only_the_steps_that_read_the_benchmarks(root):
+    steps = step("wheel", reads=("README.md",)), step("figures", reads=("benchmarks/",))
+    readme = (REPOSITORY / "README.md").read_text()
+    (root / "README.md").write_text(readme)
+
+    readme = readme.replace("Measured on Hashslot", "Measured again on Hashslot")
+    assert affected(root, steps, "README.md", readme) == ["figures"]
+    assert affected(root, steps, "README.md", readme + "More text.") == ["figures", "wheel"]
+
+
+def test_a_second_runner_leaves_out_a_running_step_and_adds_to_the_record(root):
+    steps = step("a", "touch build/started; until test -e build/ended; do sleep 0.05; done"), step("b")
+    first = Runner(root)
+    thread = threading.Thread(target=first.run, args=(steps,))
+    thread.start()
+    try:
+        eventually((root / "build/started").exists)
+        assert run(root, *steps, timeout_s=30) == (["b"], [None, PASSED])
+    finally:
+        (root / "build/ended").touch()
+        thread.join()
+    assert (root / "build/calls").read_text() == "b\n"
+    assert [result.outcome for result in first.results(steps).values()] == [PASSED, PASSED]
+
+
+def test_runners_that_write_at_once_keep_each_others_results(tmp_path):
+    path, result, names = tmp_path / "record.json", Result(PASSED, 1, "abc"), list(map(str, range(40)))
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda name: Record(path).write(name, "source", result), names))
+    assert [name for name in names if Record(path).read(name, "source") != result] == []
 
 
 def test_a_clone_goes_on_with_the_committed_record(root, tmp_path_factory):
