@@ -5,7 +5,7 @@ shows. The other parts only print their figures, as all do with --quick, which m
 HASHSLOT_PACKAGE names the directory of the build to measure, and `production` adds those in HASHSLOT_PIP_PACKAGE and
 HASHSLOT_MIXED_PACKAGE; `make bench` sets all three. `changing-cluster`, `durable`, `latency`, `sparse-load` and
 `value-sizes` measure only that of HASHSLOT_PIP_PACKAGE, if it is set. `durable` needs `etcd` on PATH, and
-`lost-machine` also root and `ip`. `other-tools` and BullMQ in `deployment` need a package index.
+`lost-machine` also root and `ip`. BullMQ in `deployment` needs a package index.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from benchmarks import (
     cache,
     changing_cluster,
     cluster_life,
-    commands,
     deployment,
     documents,
     durable,
@@ -39,7 +38,6 @@ from benchmarks import (
     lost_machine,
     many_nodes,
     monitoring,
-    other_tools,
     passed_on,
     persistence,
     production,
@@ -55,6 +53,7 @@ from benchmarks import (
     throughput,
 )
 from benchmarks.support import headlines, report
+from benchmarks.support.etcd_cluster import etcd_missing
 from benchmarks.support.figures import Progress, Section, save
 from tests.support.real_servers import real_redis_missing
 
@@ -77,6 +76,9 @@ def main() -> int:
         parser.error(f"no such measurement: {', '.join(sorted(unknown))}")
     if reason := real_redis_missing():
         print(f"benchmarks compare with redis-server: {reason}", file=sys.stderr)
+        return 1
+    if "durable" in chosen and (reason := etcd_missing()):
+        print(f"`durable` compares with etcd: {reason}", file=sys.stderr)
         return 1
     node, status = report.our_node(), 0
     failed: list[str] = []
@@ -115,7 +117,6 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
     """Return the function for each section, by the name of its file."""
     scale, few, many = (0.1, 1, 3) if quick else (1.0, 3, 11)
     return {
-        "commands": lambda progress: commands.measure(few, scale, progress),
         "everyday": lambda progress: everyday.measure(scale, progress),
         "every-command": lambda progress: everyday.measure_commands(scale, progress),
         "production": lambda progress: production.measure(scale, progress),
@@ -158,7 +159,6 @@ def measurements(quick: bool) -> dict[str, Callable[[Progress], Section]]:
         "cluster-life": lambda progress: cluster_life.measure(few, scale, progress),
         "restore-speed": lambda progress: restore_speed.measure(few, scale, progress),
         "test-servers": lambda progress: servers_for_tests.measure(few, progress),
-        other_tools.NAME: lambda progress: other_tools.measure(few, progress),
     }
 
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import os
 import random
-import shutil
 import statistics
 import time
 from collections.abc import Callable
@@ -21,6 +20,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from benchmarks.support import report
+from benchmarks.support.etcd_cluster import etcd_missing
 from benchmarks.support.figures import Progress, Row, Section
 from benchmarks.support.unplugged_servers import Servers, durable_shards, etcd, etcd_version, redis_with_sentinels
 from tests.support.machine_clusters import Writer, wait_for_write
@@ -59,9 +59,7 @@ class Run(NamedTuple):
 
 def missing() -> str | None:
     """Return the reason why this measurement cannot run, or None if it can."""
-    if shutil.which("etcd") is None:
-        return "the program etcd is missing: install Debian's etcd-server, or conda-forge's etcd"
-    return machines_missing()
+    return etcd_missing() or machines_missing()
 
 
 def measure(repetitions: int, progress: Progress) -> Section:

@@ -118,7 +118,7 @@ def measure(
 
 
 def page(section: Section) -> str:
-    """Return the part of RESULTS.md: a row for each step, and a column for each size."""
+    """Return a Markdown table with a row for each step, and a column for each size."""
     cells = {row.name: row.notes[CELL] for row in section.rows}
     sizes = list(dict.fromkeys(name.partition(": ")[0] for name in cells))
     steps = dict.fromkeys(name.partition(": ")[2] for name in cells)

@@ -105,12 +105,8 @@ def test_the_everyday_figures_are_of_the_present_cases() -> None:
     assert f"{len(CASES)} everyday cases" in report.results()
 
 
-def test_the_claims_beside_the_table_hold() -> None:
-    def share(name: str, row_name: str) -> float:
-        return ratio(saved_row(name, row_name)[1]) or 0.0
-
+def test_the_readmes_claim_of_a_fast_failover_holds() -> None:
     assert statistics.median(saved_row("outage", "SIGKILL")[1].ours) < 1, "failover in a second"
-    assert share("commands", "geometric mean, -P 1") > 0.9, "keeps up in redis-benchmark"
 
 
 def test_every_command_with_keys_has_a_case() -> None:

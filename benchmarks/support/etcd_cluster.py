@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 import socket
 import struct
 import tempfile
@@ -28,6 +29,13 @@ _PUT_HEADERS: Final = {
     b"content-type": b"application/grpc",
     b"te": b"trailers",
 }
+
+
+def etcd_missing() -> str | None:
+    """Return the reason why etcd cannot run, or None if it can."""
+    if shutil.which("etcd") is None:
+        return "the program etcd is not on PATH: install conda-forge's etcd, or Debian's etcd-server"
+    return None
 
 
 @contextlib.contextmanager

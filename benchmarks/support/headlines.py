@@ -19,6 +19,13 @@ SHOWN: Final = (
     ("CPU time per pipelined request on a busy master with AOF, ACL and TLS", "production", "production, master"),
     ("the same with the build of `make six-node`", "production", "production, mixed build, master"),
     ("CPU time per request on a nearly idle master", "sparse-load", "sparse load, master"),
+    ("median latency of a `GET` beside batch clients", "latency", "`GET` beside batch clients, median"),
+    (
+        "median latency of a durable write (Valkey with `appendfsync always` and `WAIT 1`)",
+        "latency",
+        "`SET` in a durable shard, median",
+    ),
+    ("p99.9 latency of a `SET` during a save", "latency", "`SET` during a save, p99.9"),
     ("memory per key with a 64-byte string", "key-memory", "string of 64 bytes in cluster mode"),
 )
 """The rows of the table: their text, their file, and their name in this file."""

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from benchmarks import latency, many_nodes, other_tools
+from benchmarks import latency
 from benchmarks.support import pythons
 from benchmarks.support.chart import chart
 from benchmarks.support.figures import (
@@ -31,8 +31,6 @@ from tests.support.servers import OurNode
 CPU: Final = "; CPU time {CPU s} s"
 SHOWN: Final = {
     "Requests": (
-        ("requests per second, mean of redis-benchmark's tests", "commands", "geometric mean, -P 1"),
-        ("the same with pipelines of 16 requests", "commands", "geometric mean, -P 16"),
         ("CPU time of a request, mean of 48 everyday cases", "everyday", "all cases, -P 1"),
         ("of these, the worst case ({case})", "everyday", "worst case, -P 1"),
         ("the 48 cases with pipelines of 16 requests", "everyday", "all cases, -P 16"),
@@ -100,10 +98,6 @@ SHOWN: Final = {
         ("CPU time per million keys, moving 200,000; max latency {wait ms} ms", "whole-moves", "200,000 keys"),
         ("the same with ten times the keys; max latency {wait ms} ms", "whole-moves", "2,000,000 keys"),
     ),
-    "Restore and import": (
-        ("`restore` of a million keys; {peak MB} MB", "restore-speed", "restore, 1,000,000 keys"),
-        ("`import` of a million keys; {peak MB} MB", "restore-speed", "import, 1,000,000 keys"),
-    ),
     "One master among 1,000 played nodes": (
         ("CPU time at rest", "large-cluster", "at rest"),
         ("longest stall when a third of the nodes fails", "large-cluster", "a third fails, stall"),
@@ -115,13 +109,12 @@ SHOWN: Final = {
     ),
 }
 """The rows under each heading: their text, their file, and their name in this file. Braces name a note of the row."""
-OWN_TABLES: Final = {"many-nodes": many_nodes.page, other_tools.NAME: other_tools.page}
-PARTS: Final = (*dict.fromkeys(name for rows in SHOWN.values() for _, name, _ in rows), *OWN_TABLES)
+PARTS: Final = tuple(dict.fromkeys(name for rows in SHOWN.values() for _, name, _ in rows))
 """The parts of the benchmarks that RESULTS.md shows."""
 
 REDIS: Final = "Redis 7.0"
 VALKEY: Final = "Valkey 9.1"
-BEST: Final = "best of three servers"
+BEST: Final = "the best of three servers"
 PEER_OF_SECTION: Final = {
     "everyday": BEST,
     "every-command": BEST,
@@ -134,7 +127,6 @@ PEER_OF_SECTION: Final = {
     "full-load": VALKEY,
     "cluster-life": f"{VALKEY} with `valkey-cli`",
     "whole-moves": VALKEY,
-    "restore-speed": "a Hashslot node that loads the keys",
 }
 """The peer that gave the second figure of a section, unless that is `REDIS`. Braces name a note of the row."""
 PEER_OF_ROW: Final = {
@@ -165,7 +157,13 @@ METHOD: Final = """
 Clients and servers share two cores. Each figure is the median of its repetitions, means are geometric, and "Redis
 7.0" is redis-server 7.0.15. `make bench ONLY=NAME` reruns one part and writes `results/NAME.json`, which also holds
 further measurements and the date. `ONLY=readme` reruns the parts that the README shows. Further parts, such as `tls`,
-`search` and `persistence`, run only by name and just print their figures; `python -m benchmarks --help` lists them.
+`search` and `many-nodes`, run only by name and just print their figures; `python -m benchmarks --help` lists them.
+
+`make bench` downloads Redis and Valkey itself, but `etcd` must be on `PATH`. Install Debian's `etcd-server`, which
+also starts a service, or conda-forge's newer build:
+
+    micromamba create -y -p ~/etcd -c conda-forge etcd
+    PATH=$PATH:~/etcd/bin make bench
 
 The speed of a virtual machine can change twofold within seconds. Where a method names *alternating turns*, all
 servers therefore run at the same time, and get the same work one after the other, usually for some milliseconds each.
@@ -188,7 +186,7 @@ Besides its name and value, a key takes 27 bytes of header and 16 in the index, 
 bucket at a time and picks random keys in constant time. Cluster mode adds 16 bytes that link the keys of a slot,
 where Valkey has a table for each slot, and an expiry time adds 16.
 
-In `outage`, `full-load` and `many-nodes`, Hashslot runs with `failover-behavior hashslot`. By default it waits for
+In `outage` and `full-load`, Hashslot runs with `failover-behavior hashslot`. By default it waits for
 `cluster-node-timeout`, which is 15 s, as its peers do. After SIGSTOP the master's kernel still responds, so every
 server has to wait for that timeout. So does Hashslot after a crash that leaves the replica without
 [proof that it has every write](../docs/reference/node.md#crash-detection), which can happen at full load.
@@ -209,7 +207,6 @@ def results() -> str:
         if measured := [_columns(text, name, row_name) for text, name, row_name in rows if is_saved(name, row_name)]:
             tables.append(f"\n## {heading}\n\n{_captioned_table(measured)}")
     names = [name for name in PARTS if (RESULTS / f"{name}.json").exists()]
-    tables += [page(saved(name)) for name, page in OWN_TABLES.items() if name in names]
     return "".join([HEAD.format(versions=versions(names)), *tables, METHOD, *_methods(names), *_machines(names)])
 
 
