@@ -6,11 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from cluster.slots.hashing import key_slot
 from tests.support.clusters import NOT_YET, ClusterFixture
 from tests.support.durable import DurableCluster
 from tests.support.servers import Server
 from tests.support.waiting import eventually
 from tests.support.wire import ReplyError, encode
+from tests.support.writers import ContinuousWriter
 
 pytestmark = pytest.mark.release  # In CI, the simulator checks this.
 
@@ -39,6 +41,22 @@ def test_durable_writes_survive_kill_of_all_members_with_default_settings() -> N
                 step(node)
         cluster.wait_in_sync()
         assert [node.call("DBSIZE") for node in cluster.nodes] == [1] * 3
+
+
+@pytest.mark.slow
+def test_two_members_keep_all_acknowledged_writes_if_the_only_one_that_has_them_has_a_torn_aof() -> None:
+    with DurableCluster(cluster_node_timeout=3000) as cluster:
+        master, torn, lagging = cluster.nodes
+        lagging.kill9()
+        with ContinuousWriter([master.port], [f"k{number}" for number in range(10_000)], key_slot) as writer:
+            writer.wait_for_writes(300)
+            master.kill9()
+        restart_with(torn, b"*3\r\n$3\r\nSET\r\n$1")
+        lagging.restart()
+
+        assert cluster.elected() is torn and "Truncating the AOF" in torn.log_text()
+        acknowledged = writer.account.acknowledged
+        assert {key: torn.call("GET", key).decode() for key in acknowledged} == acknowledged
 
 
 @pytest.mark.slow

@@ -75,12 +75,17 @@ class SavedPositions:
             return ""
         return f"{self._format(LogIntegrity.LOST)} {format_shard_config(self._shard.shard_config)}"
 
+    def bare_saved_position(self, storage: LogIntegrity = LogIntegrity.INTACT) -> str:
+        """Return the word without resume points."""
+        shard = self._shard
+        term, index = shard.position
+        return f"{shard.shard_config.shard_id}:{term}:{index}:{int(min(shard.integrity, storage))}"
+
     def _format(self, storage: LogIntegrity) -> str:
         shard, stream = self._shard, self._stream
         if not shard.has_data:
             return ""
-        term, index = shard.position
-        head = f"{shard.shard_config.shard_id}:{term}:{index}:{int(min(shard.integrity, storage))}"
+        head = self.bare_saved_position(storage)
         info = self._replication.full_sync.save_info()
         if info is None:
             return head
@@ -108,6 +113,23 @@ class SavedPositions:
         return not self._shard.has_data and self._shard.position != NO_POSITION
 
     # -- reading --------------------------------------------------------------------------------------
+
+    def has_lost_end(self, saved_position: str, synced_position: str, *, is_torn: bool) -> bool:
+        """Return whether the loaded file may lack writes that this member has synced, and so may have acknowledged.
+
+        ``synced_position`` is from the record of the last sync. Suppose that it is 3-41, and B's file ends with half a
+        command. If that follows 3-41, a crash has interrupted a write that B has never acknowledged, and B votes as
+        usual, like a Raft server that drops a torn last entry. If the file ends before 3-41, even between two commands,
+        B's vote could elect C without a write that A and B have committed.
+
+        Without a record, as after an upgrade from Hashslot 0.9, any torn file may have lost such a write.
+        """
+        synced, found = self._parse(synced_position), self._parse(saved_position.partition(" ")[0])
+        if synced is None or found is None:
+            return is_torn
+        if found[0] < synced[0]:
+            self._shard.log("my files end before my last sync, so I may lack writes that I have acknowledged.")
+        return found[0] < synced[0]
 
     def data_loaded(
         self, saved_position: str, snapshot_name: str, now_ms: int, *, is_exact: bool, has_gap: bool = False

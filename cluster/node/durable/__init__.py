@@ -6,5 +6,6 @@ for other nodes, wait until a majority has acknowledged that marker.
 
 * The interface for the rest of the node, ``server.shard``: hooks.py, and adapter.py for durable shards.
 * Replies that wait for a commit: held_output.py.
+* The record by which a start detects a truncated append-only file: synced_record.py.
 * Disk errors: disk_monitor.py.
 """

@@ -106,6 +106,26 @@ def test_loaded_position_is_trusted_only_from_an_aof_that_is_no_older_than_the_l
     assert len(logged(member.take())) == (record == f"={ID}:3:6:1")
 
 
+@pytest.mark.parametrize(
+    ("word", "synced", "if_whole", "if_torn"),
+    [
+        (f"{ID}:3:5:2", f"{ID}:3:5:2", False, False),
+        (f"{ID}:4:1:2", f"{ID}:3:5:2", False, False),
+        (f"{ID}:3:4:2", f"{ID}:3:5:2", True, True),
+        (f"{ID}:2:9:2", f"{ID}:3:5:2", True, True),
+        (f"{ID}:3:5:2", "", False, True),
+        (f"{ID}:3:5:2", f"{X}:3:5:2", False, True),
+        ("none", f"{ID}:3:5:2", False, True),
+    ],
+    ids=lambda value: str(value).replace(ID, "id").replace(X, "other"),
+)
+def test_aof_has_lost_its_end_if_it_is_behind_the_last_sync_or_torn_without_a_record(
+    word: str, synced: str, if_whole: bool, if_torn: bool
+) -> None:
+    files = Member().restarted().files
+    assert [files.has_lost_end(word, synced, is_torn=is_torn) for is_torn in (False, True)] == [if_whole, if_torn]
+
+
 def test_load_with_a_failed_command_or_outside_the_shard_gives_no_position() -> None:
     member = Member().restarted()
     member.shard.storage = WRITTEN

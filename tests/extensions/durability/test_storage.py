@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from itertools import pairwise
 from unittest import mock
 
@@ -13,6 +14,9 @@ from cluster.extensions.durability.records import LogIntegrity
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.network import Endpoint
 from tests.extensions.durability.harness import WITHOUT_FILES, Reply, ShardHarness, edit_log, set_mode
+
+SYNCED = f"{NODES_CONF}.synced"
+TORN = b"*3\r\n$6\r\nAPP"
 
 
 def write_that_fails_on(shard: ShardHarness, replica: Node, value: int) -> Reply:
@@ -243,15 +247,48 @@ def test_short_reads_of_a_slow_disk_do_not_truncate_the_aof() -> None:
 
 
 @pytest.mark.ci
-def test_a_truncated_file_counts_as_not_synced() -> None:
-    shard = ShardHarness(appendfsync="always")
-    replica = shard.nodes[1]
-    shard.cut(replica)
-    restart(shard, replica)
-    integrities = [replica.shard.integrity]
+@pytest.mark.parametrize(
+    ("change", "has_record", "integrity"),
+    [
+        (lambda log: log + TORN, True, LogIntegrity.INTACT),
+        (lambda log: log + bytes(20), True, LogIntegrity.INTACT),
+        (lambda log: log + TORN, False, LogIntegrity.WRITTEN),
+        (lambda log: log[: log.rindex(b"APPEND")], True, LogIntegrity.WRITTEN),
+        (lambda log: log[: log.rindex(b"*3\r\n$6\r\nAPPEND")], True, LogIntegrity.WRITTEN),
+    ],
+    ids=["torn", "zeros", "torn without a record", "truncated in a command", "truncated between commands"],
+)
+def test_a_truncated_aof_counts_as_intact_only_if_it_has_the_last_sync(
+    change: Callable[[bytes], bytes], has_record: bool, integrity: LogIntegrity
+) -> None:
+    shard = ShardHarness()
+    master, replica, other = shard.nodes
+    shard.cut(other)
+    reply = shard.write(master, 1)
+    shard.until(lambda: reply.has_left)
     replica.kill()
-    edit_log(replica, lambda log: log + b"*3\r\n$6\r\nAPP")
+    shard.cut(replica)
+    edit_log(replica, change)
+    if not has_record:
+        replica.disk.write(SYNCED, None)
+
     for _ in range(2):
         restart(shard, replica)
-        integrities.append(replica.shard.integrity)
-    assert integrities == [LogIntegrity.INTACT, LogIntegrity.WRITTEN, LogIntegrity.WRITTEN]
+        shard.run(10)
+        assert replica.shard.integrity is integrity
+
+
+@pytest.mark.ci
+def test_the_record_of_the_last_sync_survives_a_power_cut_and_a_failed_write() -> None:
+    shard = ShardHarness()
+    master, replica, other = shard.nodes
+    shard.cut(other)
+    with mock.patch("cluster.store.recovery.sidecars.Sidecar.write", return_value=False):
+        for value in (1, 2):
+            reply = shard.write(master, value)
+            shard.until(lambda reply=reply: reply.has_left)
+    assert sum("cannot write" in line and SYNCED in line for line in replica.log) == 1
+    shard.run(200)
+
+    assert b":%d:%d:2 " % replica.shard.position in replica.disk.read(SYNCED)
+    assert replica.shard.shard_config.shard_id.encode() in replica.disk.read(SYNCED, is_synced=True)

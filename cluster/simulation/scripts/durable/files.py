@@ -27,8 +27,8 @@ _STORAGE: Final = (
 _FILES: Final = (
     f"""# A member whose files are older than its last shutdown is no witness.
     copy-folder node1; {_LAG}; partition node0; stop node1; put-back node1 data; {_NO_WITNESS}""",
-    f"""# A member whose file has lost its end is no witness.
-    {_LAG}; partition node0; cut-power node1; cut-at-bookmark node1 node2 50; {_NO_WITNESS}""",
+    f"""# A member whose file ends before its last sync is no witness, whether or not it ends inside a command.
+    {_LAG}; partition node0; kill node1; cut-at-bookmark node1 node2 0|50; {_NO_WITNESS}""",
     """# A member keeps its old file until its new data has a position. A snapshot can come without one.
     misspell node1 node2 durable-bookmark; new-history node0; until node1 node2 loading; cut-power node0
     wait 600; cut-power node1 node2; start node1 node2; expect-commits node1 node2 3000""",

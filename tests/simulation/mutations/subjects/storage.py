@@ -46,8 +46,8 @@ MUTATIONS = [
     Mutation(
         "truncated-file-trusted",
         _MEMBER,
-        "        if aof.was_truncated:\n",
-        "        if False:\n",
+        "            self.engine.storage.file_truncated()\n",
+        "            pass\n",
         "a member trusts an append-only file whose end was cut off",
         "storage-timings",
         7,
