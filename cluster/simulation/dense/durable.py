@@ -55,7 +55,9 @@ def durable(dice: Dice) -> Iterator[str]:
         if dice.random() < 0.15:  # The manual allows older files only after a regular shutdown.
             yield f"copy-folder r; cut m s; {WRITES}"
             yield dice.maybe(0.5, f"slow-save r 300; fail-call r write|sync error; {WRITES}")
-            yield "partition m; stop r FORCE|NOW; repair-disk r; put-back-after-shutdown r; start r; wait 1300"
+            yield "partition m; stop r FORCE|NOW; repair-disk r"
+            yield dice.maybe(0.5, "lose-unsynced r")  # Only nodes.conf then tells that the files are older.
+            yield "put-back-after-shutdown r; start r; wait 1300"
         else:
             yield dice.maybe(0.4, *(f"{lag}; {WRITES}" for lag in _LAGS))
             yield dice.one(*_OUTAGES)

@@ -25,8 +25,8 @@ _STORAGE: Final = (
     expect-log node1 'has failed here' 500; unfollow follower""",
 )
 _FILES: Final = (
-    f"""# A member whose files are older than its last shutdown is no witness.
-    copy-folder node1; {_LAG}; partition node0; stop node1; put-back node1 data; {_NO_WITNESS}""",
+    f"""# A member whose files are older than its last shutdown is no witness, even without its last recorded sync.
+    copy-folder node1; {_LAG}; partition node0; stop node1; lose-unsynced node1; put-back node1 data; {_NO_WITNESS}""",
     f"""# A member whose file ends before its last sync is no witness, whether or not it ends inside a command.
     {_LAG}; partition node0; kill node1; cut-at-bookmark node1 node2 0|50; {_NO_WITNESS}""",
     """# A member keeps its old file until its new data has a position. A snapshot can come without one.

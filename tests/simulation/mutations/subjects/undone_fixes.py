@@ -161,7 +161,7 @@ MUTATIONS = [
             set failover-behavior hashslot; set appendfsync no; cluster 3:yes; clients log; name master0 =m
             name replica0 =r; name replica0b =s; burst 60 20; wait 32; send nodes BGREWRITEAOF; wait 6; copy-folder r
             cut m s; burst 60 20; wait 56; slow-save r 300; fail-call r sync error; burst 60 20; wait 16; partition m
-            stop r FORCE; put-back-after-shutdown r; start r; wait 1300
+            stop r FORCE; lose-unsynced r; put-back-after-shutdown r; start r; wait 1300
         """,
     ),
     Mutation(
