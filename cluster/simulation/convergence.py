@@ -108,6 +108,8 @@ def _problems_of_sentinel(world: World, sentinel: Sentinel) -> dict[str, object]
     replicas = {replica.address.ip for replica in watched.replicas.values() if replica.is_identified}
     return {
         "names a master that is down": watched.is_down or not sentinel.master.is_master,
+        # It can still fail over because of a fault that has ended, such as a script during which the reply was BUSY.
+        "awaits an acceptable reply to PING": watched.link.active_ping_ms is not None,
         "has not finished a failover": watched.promoted is not None,
         "misses a replica": any(node.ip not in replicas and node.master is not node for node in world.present),
     }

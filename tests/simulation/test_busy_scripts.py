@@ -23,3 +23,10 @@ def test_refill_status_of_a_replica_in_a_busy_script_tells_the_master_to_wait():
     world = shard(SNAPSHOTS | {"busy_reply_threshold": 30}, "busy-script node1 300; wait 100")
 
     assert b"loading:1" in world.nodes[1].command("REPLCONF", "REFILL", "STATUS", wait_ms=50)
+
+
+@pytest.mark.slow
+def test_world_is_not_at_rest_while_a_sentinel_can_still_fail_over_because_of_a_busy_reply() -> None:
+    world = World(0)
+    perform(world, "set busy-reply-threshold 30; servers 2; watch 1; busy-script node0 1700; wait 500; heal")
+    assert world.nodes[1].is_master
