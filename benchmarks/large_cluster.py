@@ -1,6 +1,7 @@
 """The cost of one master, and of the CLI, in a cluster of 1,000 nodes whose other members are played.
 
-It does not show that so many real nodes converge, because the played nodes follow a script.
+One script speaks for all played nodes, so this does not show that so many real nodes converge. A stall is the CPU time
+that the master spends while a client's PING waits.
 `python -m benchmarks.large_cluster` takes another size, prints the figures, and writes nothing. Its part `password`
 compares a master that has a password with one that has none.
 """

@@ -98,15 +98,6 @@ SHOWN: Final = {
         ("CPU time per million keys, moving 200,000; max latency {wait ms} ms", "whole-moves", "200,000 keys"),
         ("the same with ten times the keys; max latency {wait ms} ms", "whole-moves", "2,000,000 keys"),
     ),
-    "One master among 1,000 played nodes": (
-        ("CPU time at rest", "large-cluster", "at rest"),
-        ("longest stall when a third of the nodes fails", "large-cluster", "a third fails, stall"),
-        ("peak memory then", "large-cluster", "a third fails, memory"),
-        ("CPU time of a vote and the promotion that follows", "large-cluster", "election"),
-        ("longest stall in a minority", "large-cluster", "minority, stall"),
-        ("CPU time in a minority", "large-cluster", "minority, CPU time"),
-        ("`CLUSTER SETSLOT`, CPU time", "large-cluster", "SETSLOT"),
-    ),
 }
 """The rows under each heading: their text, their file, and their name in this file. Braces name a note of the row."""
 PARTS: Final = tuple(dict.fromkeys(name for rows in SHOWN.values() for _, name, _ in rows))
@@ -123,7 +114,6 @@ PEER_OF_SECTION: Final = {
     "latency": VALKEY,
     "production": VALKEY,
     "sparse-load": VALKEY,
-    "large-cluster": VALKEY,
     "full-load": VALKEY,
     "cluster-life": f"{VALKEY} with `valkey-cli`",
     "whole-moves": VALKEY,
@@ -160,7 +150,7 @@ further measurements and the date. `ONLY=readme` reruns the parts that the READM
 `search` and `many-nodes`, run only by name and just print their figures; `python -m benchmarks --help` lists them.
 
 `make bench` downloads Redis and Valkey itself, but `etcd` must be on `PATH`. Install Debian's `etcd-server`, which
-also starts a service, or conda-forge's newer build:
+also starts a service, or conda-forge's package:
 
     micromamba create -y -p ~/etcd -c conda-forge etcd
     PATH=$PATH:~/etcd/bin make bench
@@ -190,12 +180,6 @@ In `outage` and `full-load`, Hashslot runs with `failover-behavior hashslot`. By
 `cluster-node-timeout`, which is 15 s, as its peers do. After SIGSTOP the master's kernel still responds, so every
 server has to wait for that timeout. So does Hashslot after a crash that leaves the replica without
 [proof that it has every write](../docs/reference/node.md#crash-detection), which can happen at full load.
-
-*Played nodes* are one script that speaks for all other members of a cluster. These figures show what one real node
-costs at that size, and not that 1,000 real nodes converge. Half of the nodes are masters, and the node timeout
-is 15 s. They mirror the real node's gossip, and fail in the same way for both servers. A *stall* is the CPU time that
-the node spends while a client's `PING` waits, so it excludes waits for the disk. The figures during failures include
-50 such `PING`s a second.
 
 """
 
