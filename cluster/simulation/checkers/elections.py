@@ -50,7 +50,6 @@ def _is_manual(request: Header) -> bool:
 
 class Elections(Rule):
     def _init_state(self) -> None:
-        self.winners: list[Node] = []
         self.voters: dict[tuple[Node, int], set[Node]] = defaultdict(set)
         """The masters that have voted for each candidate in an epoch."""
         self._requests: dict[tuple[str, int], Header] = {}
@@ -132,12 +131,8 @@ class Elections(Rule):
 
     def _check_manual_failover(self, node: Node) -> None:
         master = node.state.myself.master
-        if (
-            self.world.checker.roles[node].lacks_data
-            and master is not None
-            and not master.is_fail
-            and not node.is_durable
-        ):
+        has_working_master = master is not None and not master.is_fail
+        if has_working_master and self.world.checker.roles[node].lacks_data and not node.is_durable:
             self.world.fail(f"{node} accepts the command to replace its master, but lacks the data of its shard")
 
     def _check_candidate(self, node: Node, epoch: int) -> None:
@@ -163,7 +158,6 @@ class Elections(Rule):
 
     def _check_winner(self, node: Node, epoch: int) -> None:
         fail, myself, request = self.world.fail, node.state.myself, self._requests[node.node_id, epoch]
-        self.winners.append(node)
         if (votes := len(self.voters[node, epoch])) < node.state.quorum:
             fail(f"{node} is elected in epoch {epoch} with {votes} votes")
         if myself.config_epoch < epoch:

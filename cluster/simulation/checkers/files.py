@@ -151,10 +151,9 @@ class SnapshotBound:
                 if history.values.get(item) not in saved and node.claims(item.slot):
                     node.world.fail(f"{node} counts no change since its last snapshot, which lacks a write of {item}")
 
-    def check_flush(self) -> None:
-        """Fail if a running save would put flushed items in place of the empty snapshot."""
-        if self._node.server.saving.disk_snapshot_is_running() and self._state_history.states[self._forked].values:
-            self._node.world.fail(f"{self._node} answers FLUSHALL, but continues to save the flushed keys")
+    def oldest_unsaved(self) -> int:
+        """Return the oldest state that a running or later save can write."""
+        return self._forked if self._node.server.saving.disk_snapshot_is_running() else self._state_history.last_index
 
     def check_items(self, versions: Versions) -> None:
         """Fail unless the last snapshot of the running process has these versions, or later ones."""
@@ -230,13 +229,10 @@ class FileChecker(Rule):
         log.before_start(edited)
         if edited:
             snapshot.index = NO_GUARANTEE
-            if (copy := self._copies.get(node)) is not None and self._keeps_its_promise(copy, node):
+            copy, grants = self._copies.get(node), self.world.checker.migrations.grant_count
+            if copy is not None and copy.files == _data_files(node) and copy.grants == grants:
                 log.written = log.synced = copy.written
                 snapshot.index = copy.snapshot
-
-    def _keeps_its_promise(self, copy: Copy, node: Node) -> bool:
-        """Return whether exactly this copy was restored, and no slot has migrated since it was made."""
-        return copy.files == _data_files(node) and copy.grants == self.world.checker.migrations.grant_count
 
     def copied(self, node: Node) -> None:
         """Called when an operator copies the directory of a server."""
@@ -324,7 +320,8 @@ class FileChecker(Rule):
         """Called at the OK to FLUSHALL. With save points, the server has saved the empty data set."""
         if node.is_master and node.settings.save and not node.has_bad_disk and not node.key_count:
             self[node].read_memory()
-            self._snapshots[node].check_flush()
+            if self[node].states[self._snapshots[node].oldest_unsaved()].values:
+                self.world.fail(f"{node} answers FLUSHALL, but continues to save the flushed keys")
             self._snapshots[node].promise(self[node].last_index)
 
     def released(self, target: Node, versions: Versions, *, is_undisturbed: bool) -> None:

@@ -73,10 +73,6 @@ class Health(Rule):
         """Return the last time at which packets between two nodes did not pass."""
         return max(self._cut_ms[one.ip, other.ip], self._cut_ms[other.ip, one.ip])
 
-    def was_troubled(self, node: Node, since_ms: int) -> bool:
-        """Return whether a fault has hit a node or its links after a time, so lately that a failover follows."""
-        return self.fault_ms(node) > max(since_ms, self.world.now_ms - self.world.patience_ms)
-
     def fault_ms(self, node: Node) -> int:
         """Return the last time at which a fault has hit a node or its links, or 0 if the world has rested since."""
         cuts = (at_ms for pair, at_ms in self._cut_ms.items() if node.ip in pair)

@@ -22,7 +22,6 @@ from cluster.simulation.checkers.operator_acts import OperatorActs
 from cluster.simulation.checkers.owners import Owners
 from cluster.simulation.checkers.promises import Promises
 from cluster.simulation.checkers.reachability import Reachability
-from cluster.simulation.checkers.records import Records
 from cluster.simulation.checkers.replica_consistency import ReplicaConsistency
 from cluster.simulation.checkers.replies import Replies
 from cluster.simulation.checkers.roles import Roles
@@ -66,7 +65,6 @@ class InvariantChecker(Rule):
         self.failover_cause = FailoverCause(world)
         self.elections = Elections(world)
         self.slot_tables = SlotTables(world)
-        self.records = Records(world)
         self.durable = DurableElections(world)
         self.majorities = Majorities(world)
         self.sentinels: SentinelElections = SentinelElections(world)

@@ -56,10 +56,8 @@ class Libraries(Rule):
                 self._keepers[name] = {node for node in servers if node.settings.shares_functions}
 
     def _check(self, node: Node, name: bytes) -> None:
-        code, keepers = (
-            codes_on(node).get(name),
-            [other for other in self.world.present if other in self._keepers[name]],
-        )
+        code = codes_on(node).get(name)
+        keepers = [other for other in self.world.present if other in self._keepers[name]]
         if node.master not in self.world.away and code != codes_on(node.master).get(name):
             self.world.fail(f"{node} has {name.decode()} as {short(code)}, unlike its master {node.master}")
         if keepers and node.is_master and node.settings.shares_functions and code not in self._codes[name]:

@@ -38,8 +38,7 @@ class Majorities(Rule):
         present = item.value_on(member)
         if type(present) is Expiring and present.unix_ms < unix_ms and None in values:
             return True
-        states = reversed(self.world.checker.files[member].states)  # It may have lost the value since the commit.
-        return present in values or any(state.values[item] in values for state in states if item in state.values)
+        return present in values or self.world.checker.files[member].has_had(item, values)  # It may have lost it since.
 
     # -- mode changes -----------------------------------------------------------------------------------
 

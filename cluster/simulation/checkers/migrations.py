@@ -136,8 +136,7 @@ class Migrations(Rule):
         granted = state_history.states[-2].versions if is_flushed else state_history.versions
         for slot in self.world.slots:
             if entry.slots >> slot & 1:
-                items = [item for item in self.world.clients.items if item.slot == slot]
-                versions = {item: granted.get(item, 0) for item in items}
+                versions = {item: granted.get(item, 0) for item in checker.replies.items_in(slot)}
                 self.grants[slot] = Grant(entry.attempt, versions)
                 self.grant_count += 1
         awaits_grant = job is not None and job.state is imports.State.REQUESTED and not job.failure

@@ -18,9 +18,8 @@ RESTORE: Final = b"restore\n"
 _FORCES: Final = "CLUSTER FAILOVER (FORCE|TAKEOVER)|(REPLICAOF|SLAVEOF) NO ONE|CLUSTER ADDSLOTS"
 _FORCES_ANY: Final = r"SENTINEL FAILOVER \S+$|^FAILOVER .*FORCE"
 """The commands that force the promotion of a node other than their receiver."""
-_TAKES_OVER: Final = "CLUSTER FAILOVER TAKEOVER"
 _REMOVES: Final = r"CLUSTER (DELSLOTS|FLUSHSLOTS|RESET|FORGET (?P<id>\w+))"
-_RECONFIGURES: Final = f"{_REMOVES}|{_TAKES_OVER}|SET DURABLE-WRITES"
+_RECONFIGURES: Final = f"{_REMOVES}|CLUSTER FAILOVER TAKEOVER|SET DURABLE-WRITES"
 _ACT: Final = re.compile(f"{_RECONFIGURES}|{_FORCES}|{_FORCES_ANY}")
 _LENGTHS: Final = re.compile(rb"(?:\r\n|^)(?:[*$]\d+\r\n)*")
 _COMMAND_BYTES_MAX: Final = 512
@@ -88,13 +87,8 @@ class OperatorActs(Rule):
         acts = self._matching(_FORCES_ANY) or [act for act in self._matching(_FORCES) if act.receiver is node]
         return acts[0].at_ms if acts and node not in self._promoted else 0
 
-    @property
-    def taken_over(self) -> set[Node]:
-        """The nodes that have got CLUSTER FAILOVER TAKEOVER. Both sides of a partition can have a majority then."""
-        return {act.receiver for act in self._matching(_TAKES_OVER)}
-
-    def has_given_up_durability(self, shard: list[Node]) -> bool:
-        return any(act.receiver in shard for act in self._matching(f"{_TAKES_OVER}|DURABLE-WRITES NO"))
+    def has_got(self, pattern: str, nodes: list[Node]) -> bool:
+        return any(act.receiver in nodes for act in self._matching(pattern))
 
     def has_reconfigured(self, shard: list[Node]) -> bool:
         """Return whether a command concerns a shard. The removal of a master concerns all, because it has a vote."""

@@ -10,7 +10,6 @@ from collections import defaultdict
 from typing import NamedTuple
 
 from cluster.simulation.checkers.rule import Rule
-from cluster.simulation.clients.items import Item
 from cluster.simulation.machines.node import Node
 
 
@@ -50,13 +49,14 @@ class Owners(Rule):
             checker.replies.end_branch(item, node)
             if self._may_serve_uninformed(node, item.slot):
                 checker.replies.begin_branch(item, node)
-        slots = [slot for slot, owner in self.of.items() if node in (owner.node, self.importers.get(slot))]
-        self._open("restart", node, [item for slot in slots for item in self._items_in(slot)])  # files.py checks it.
+        for slot, owner in self.of.items():
+            if node in (owner.node, self.importers.get(slot)):
+                checker.replies.open_window("restart", node, slot)  # files.py checks it.
 
     def _may_serve_uninformed(self, node: Node, slot: int) -> bool:
         """Return whether a replaced master starts in its old role, and no majority tells it of its successor."""
         is_replaced = slot in self.of and self.of[slot].node is not node
-        is_unchecked = not node.in_cluster or bool(self.world.checker.operator_acts.taken_over)
+        is_unchecked = not node.in_cluster or self.world.checker.operator_acts.has_got("TAKEOVER", self.world.nodes)
         return is_replaced and node.claims(slot) and is_unchecked
 
     # -- claims -----------------------------------------------------------------------------------------
@@ -89,7 +89,7 @@ class Owners(Rule):
                 if owner is None or self._wins(node, owner, slot, is_new=slot not in before.slots):
                     self._pass(slot, node)
                 elif is_promoted:  # It has lost against the owner, but serves until it hears of that.
-                    for item in self._items_in(slot):
+                    for item in self.world.checker.replies.items_in(slot):
                         self.world.checker.replies.begin_branch(item, node)
         if is_promoted:
             self._inherit_imports(node)
@@ -123,18 +123,18 @@ class Owners(Rule):
         if not (is_succession := checker.roles.are_of_one_shard(former, successor)):
             for node in self.world.shard_of(successor):
                 if node.is_ready and not node.is_loading:
-                    checker.files[node].take_over(self._items_in(slot))
+                    checker.files[node].take_over(checker.replies.items_in(slot))
         window = "failover" if is_succession else "migration"
         window = "" if checker.promises.demands_all_writes(slot, former, successor) else window
         self.world.trace("checker", f"slot {slot} passes from {former} to {successor}, window: {window or 'none'}")
-        for item in self._items_in(slot):
+        for item in checker.replies.items_in(slot):
             checker.replies.end_branch(item, successor)
             if window and slot in self._claims[former].slots:
                 checker.replies.fork_branch(item, former)
             if not is_succession and not successor.is_durable:
                 checker.replies.end_guarantee(item)
         if window:
-            self._open(window, successor, self._items_in(slot))
+            checker.replies.open_window(window, successor, slot)
 
     def _inherit_imports(self, successor: Node) -> None:
         """Treat a new master as the successor for imported keys too, although its shard does not own their slot."""
@@ -142,16 +142,10 @@ class Owners(Rule):
         for slot, former in self.importers.items():
             if former is not successor and checker.roles.are_of_one_shard(former, successor):
                 self.importers[slot] = successor
-                self._open("failover", successor, self._items_in(slot))
+                checker.replies.open_window("failover", successor, slot)
 
     def at_rest(self) -> None:
         self.importers = {slot: node for slot, node in self.importers.items() if slot in node.state.importing}
-
-    # -- items ------------------------------------------------------------------------------------------
-
-    def _open(self, window: str, successor: Node, items: list[Item]) -> None:
-        for item in items:
-            self.world.checker.replies.open_window(item, window, item.value_on(successor))
 
     def is_master_of(self, slot: int, node: Node) -> bool:
         """Return whether a node is the rightful master of a slot."""
@@ -160,6 +154,3 @@ class Owners(Rule):
     def is_in_shard(self, slot: int, node: Node) -> bool:
         """Return whether the rightful master of a slot is in the shard of this node."""
         return slot in self.of and self.world.checker.roles.are_of_one_shard(self.of[slot].node, node)
-
-    def _items_in(self, slot: int) -> list[Item]:
-        return [item for item in self.world.clients.items if item.slot == slot]

@@ -93,7 +93,8 @@ def _is_unknown_replica(case: Breach) -> bool:
 def _is_split_brain(case: Breach) -> bool:
     """Either the node that serves has been replaced, or it replaces a master that has lately been unavailable."""
     owners, (former, since_ms) = case.checker.owners, case.checker.owners.former[case.slot]
-    replaces_holder = former is case.holder and case.checker.health.was_troubled(former, since_ms)
+    lately_ms = max(since_ms, case.at_ms - case.checker.world.patience_ms)
+    replaces_holder = former is case.holder and case.checker.health.fault_ms(former) > lately_ms
     return replaces_holder or not owners.is_master_of(case.slot, case.node)
 
 
@@ -102,10 +103,6 @@ def _is_interrupted_migration(case: Breach) -> bool:
     is_target = checker.migrations.targets.get(case.slot) in case.shard
     is_unfinished = is_target and not checker.owners.is_in_shard(case.slot, case.node)
     return case.slot in checker.migrations.interrupted and (is_unfinished or case.slot in checker.owners.importers)
-
-
-def _has_lost_most_disks(case: Breach) -> bool:
-    return 2 * len(case.checker.operator_acts.changed_files.intersection(case.shard)) > len(case.shard)
 
 
 WAIVERS: Final = {
@@ -157,12 +154,12 @@ WAIVERS: Final = {
     "guarantee given up": Waiver(
         Promise.DURABLE,
         "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`.",
-        lambda case: case.checker.operator_acts.has_given_up_durability(case.shard),
+        lambda case: case.checker.operator_acts.has_got("TAKEOVER|DURABLE-WRITES NO", case.shard),
     ),
     "lost majority": Waiver(
         Promise.DURABLE,
         "The guarantee also ends if most members of the shard lose their files, or get older ones.",
-        _has_lost_most_disks,
+        lambda case: 2 * len(case.checker.operator_acts.changed_files.intersection(case.shard)) > len(case.shard),
     ),
     "stale replica": Waiver(
         Promise.RECOVERY,
@@ -176,14 +173,6 @@ WAIVERS: Final = {
         lambda case: case.checker.operator_acts.has_reconfigured(case.shard),
     ),
 }
-
-
-class Drop(NamedTuple):
-    """Acknowledged writes that a process has dropped, and that no file is known to have."""
-
-    case: Breach
-    item: Item
-    entries: list[bytes]
 
 
 class Promises(Rule):
@@ -203,7 +192,8 @@ class Promises(Rule):
         self._values: dict[Node, dict[Item, Value]] = {}
         self._shards: dict[Node, object] = {}
         """The shard whose data each node has. A replica that follows another one has joined it only after its sync."""
-        self._drops: list[Drop] = []
+        self._drops: list[tuple[Breach, Item, list[bytes]]] = []
+        """The acknowledged entries that a process has dropped, and that no file is known to have."""
 
     def case(self, promise: Promise, slot: int, node: Node, holder: Node | None = None) -> Breach:
         return Breach(self.world.checker, promise, slot, node, holder or node, self.world.now_ms)
@@ -302,7 +292,7 @@ class Promises(Rule):
                 self._check_best_copy(master, item, {node: value})  # It serves its replicas before its clients.
             dropped = _lacking(_held(self._entries[item], value), now)
             if entries := _lacking(dropped, checker.files[master].values.get(item)):
-                self._drops.append(Drop(self.case(Promise.NO_SILENT_LOSS, item.slot, node), item, entries))
+                self._drops.append((self.case(Promise.NO_SILENT_LOSS, item.slot, node), item, entries))
         self._check_drops()
 
     def _check_drops(self) -> None:
@@ -314,21 +304,18 @@ class Promises(Rule):
             if not (entries := [each for each in entries if not has_in_file(self.world.nodes, item, each)]):
                 continue
             if self.world.now_ms - case.at_ms < FILE_MS and not case.waiver:
-                self._drops.append(Drop(case, item, entries))
+                self._drops.append((case, item, entries))
             else:
                 self._breach(case, f"has dropped the write {entries[0].decode()} of {item}, and no file keeps it")
 
     def why_not_converged(self) -> str:
-        return f"{self._drops[0].case.node} has not saved the writes that it has dropped" if self._drops else ""
+        return next((f"{case.node} has not saved the writes that it has dropped" for case, *_ in self._drops), "")
 
     # -- 4. Recovery ------------------------------------------------------------------------------------
 
     def poll(self) -> None:
-        self._check_drops()
-        self.check_recovery()
-
-    def check_recovery(self) -> None:
         """Note the outages that must end by themselves, and fail if one has lasted for the stated time."""
+        self._check_drops()
         world, health = self.world, self.world.checker.health
         cases: dict[int, Breach | None] = {}
         for slot, copies in health.unserved_slots().items():

@@ -1,18 +1,10 @@
-"""Checks that each node's cluster state is internally consistent after convergence."""
+"""Checks that a node's cluster state is internally consistent."""
 
 from __future__ import annotations
 
 from cluster.gossip.state import ClusterState
-from cluster.simulation.checkers.rule import Rule
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bits_to_ranges
-
-
-class Records(Rule):
-    def at_rest(self) -> None:
-        for node in self.world.present:
-            if node.in_cluster and (problem := inconsistency(node.state)):
-                self.world.fail(f"{node}: {problem}")
 
 
 def inconsistency(state: ClusterState) -> str | None:

@@ -10,7 +10,7 @@ from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import State
 from cluster.simulation.checkers.texts import short
 from cluster.simulation.clients.connection import Reply
-from cluster.simulation.clients.items import Item, Value
+from cluster.simulation.clients.items import Item
 from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import Node
 
@@ -49,18 +49,10 @@ class ReplicaConsistency(Rule):
     def confirmed(self, item: Item, node: Node, reply: Reply) -> None:
         if isinstance(reply, int) and node.claims(item.slot) and (value := item.value_on(node)) is not None:
             servers = dict.fromkeys([*self.world.servers, *self._positions])  # Also one that has just left the cluster.
-            holders = [other for other in servers if other is not node and self._has_got(other, item, value)]
+            files, sent_ms = self.world.checker.files, self._sent_ms[item]  # A replica can lose the value again.
+            holders = [other for other in servers if other is not node and files[other].has_had(item, [value], sent_ms)]
             if len(holders) < reply:
                 self.world.fail(f"WAIT on {node} counts {reply} replicas, but only {holders} have the write of {item}")
-
-    def _has_got(self, replica: Node, item: Item, value: Value) -> bool:
-        """Return whether a replica has had a value since its write. It can lose it before WAIT returns."""
-        for state in reversed(self.world.checker.files[replica].states):
-            if state.values.get(item) == value:
-                return True
-            if state.at_ms < self._sent_ms[item]:
-                break
-        return False
 
     def at_rest(self) -> None:
         self._positions.clear()  # A server may have changed its data without replicating that.

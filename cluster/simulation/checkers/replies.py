@@ -22,20 +22,18 @@ from cluster.simulation.clients.items import Expiring, Item, Value, with_absence
 from cluster.simulation.machines.node import Node
 
 
-class Window(NamedTuple):
-    """An open loss window, with the value that the item may fall back to."""
-
-    name: str
-    value: Value
-
-
 @attrs.define
 class Branch:
     """One branch of an item's history: the values that a master on that branch may return."""
 
     values: list[Value] = attrs.field(factory=lambda: [None])
     """The last value that a reply has confirmed, and those of later writes without a reply."""
-    window: Window | None = None
+    window: str = ""
+    fallback: Value = None
+    """The name of the open loss window, if there is one, and the value that the item may fall back to."""
+
+    def __str__(self) -> str:
+        return short(self.values) + (f", or after {self.window!r} {short(self.fallback)}" if self.window else "")
 
 
 @attrs.define
@@ -74,14 +72,17 @@ class Replies(Rule):
     def possible(self, item: Item) -> list[Value]:
         """Return the values that the rightful master may have now."""
         main = self._records[item].main
-        return main.values + ([main.window.value] if main.window else [])
+        return main.values + ([main.fallback] if main.window else [])
 
     def committed_version(self, item: Item) -> int:
         return self._records[item].committed
 
     def has_window(self, item: Item) -> bool:
         """Return whether an open loss window lets the item fall back on the rightful master."""
-        return self._records[item].main.window is not None
+        return bool(self._records[item].main.window)
+
+    def items_in(self, slot: int) -> list[Item]:
+        return [item for item in self.world.clients.items if item.slot == slot]
 
     def items_of_shard(self, node: Node) -> list[Item]:
         """Return the items whose rightful master is in the shard of this node."""
@@ -94,13 +95,9 @@ class Replies(Rule):
         self.world.checker.promises.note_service(node, 1 << item.slot)  # It may have begun in this iteration.
         branch = self._branch(item, node)
         if value not in self.as_seen(branch.values, node, sent_ms):
-            window = branch.window
-            if window is None or value not in self.as_seen([window.value], node, sent_ms):
-                older = f", or after {window.name!r} {short(window.value)}" if window else ""
-                self.world.fail(
-                    f"{node} shows {item} as {short(value)}, but it must be in {short(branch.values)}{older}"
-                )
-            self.lost[window.name] += 1
+            if not branch.window or value not in self.as_seen([branch.fallback], node, sent_ms):
+                self.world.fail(f"{node} shows {item} as {short(value)}, but it must be in {branch}")
+            self.lost[branch.window] += 1
         self._confirm(item, node, value)
         if value is None and type(kept := item.value_on(node)) is Expiring:
             branch.values.append(kept)  # A paused master deletes nothing, and its successor's clock may be behind.
@@ -133,7 +130,7 @@ class Replies(Rule):
     def _confirm(self, item: Item, node: Node, value: Value) -> None:
         """Make a value the only possible one on its branch, and close the loss window."""
         record, branch = self._records[item], self._branch(item, node)
-        branch.values, branch.window = [value], None
+        branch.values, branch.window = [value], ""
         item.note(value)
         if branch is record.main and self._commits(item, node):
             record.committed = len(item.history) - 1
@@ -142,8 +139,8 @@ class Replies(Rule):
 
     def _commits(self, item: Item, node: Node) -> bool:
         """Return whether a reply from this node guarantees that the value is durable."""
-        taken_over = self.world.checker.operator_acts.taken_over
-        return _waits_for_majority(item, node) and not (taken_over and taken_over & {*self.world.shard_of(node)})
+        acts = self.world.checker.operator_acts
+        return _waits_for_majority(item, node) and not acts.has_got("TAKEOVER", self.world.shard_of(node))
 
     def _report_commit(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         if _waits_for_majority(item, node):
@@ -208,9 +205,11 @@ class Replies(Rule):
 
     # -- loss windows and divergent branches ------------------------------------------------------------
 
-    def open_window(self, item: Item, name: str, value: Value) -> None:
-        """Let the rightful master show an older value."""
-        self._records[item].main.window = Window(name, value)
+    def open_window(self, name: str, successor: Node, slot: int) -> None:
+        """Let the items of a slot fall back to the values that a new process or master has."""
+        for item in self.items_in(slot):
+            main = self._records[item].main
+            main.window, main.fallback = name, item.value_on(successor)
 
     def fork_branch(self, item: Item, node: Node) -> None:
         """Fork a divergent branch for a replaced master, starting from the currently possible values."""

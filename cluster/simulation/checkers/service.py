@@ -70,7 +70,9 @@ class Service(Rule):
         checker = self.world.checker
         successor, replaced_ms = checker.owners.of[slot]
         suspected_ms = checker.crash_detection.suspected_early_ms.get(node, 0)
-        is_forced = checker.operator_acts.taken_over or checker.operator_acts.forced_ms(successor)
+        is_forced = checker.operator_acts.has_got("TAKEOVER", self.world.nodes) or checker.operator_acts.forced_ms(
+            successor
+        )
         is_early = self._warned_ms[node] < suspected_ms <= replaced_ms
         if successor is not node and not is_forced and is_early and not checker.reach.hears_majority(node):
             if (late_ms := sent_ms - max(replaced_ms, node.resumed_ms)) > checker.reach.propagation_ms:

@@ -6,21 +6,17 @@ replica completes a slot grant that its master had recorded.
 
 During a failover, a slot keeps an owner even if the node has heard from the former master but not yet from its
 successor. That excludes a slot that the successor claims only after its promotion, such as one of an unfinished import.
-After convergence, all masters have different config epochs.
+After convergence, all masters have different config epochs, and each node's state is consistent (records.py).
 """
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
-from cluster.gossip import nodes
+from cluster.gossip.nodes import Node as Peer
+from cluster.simulation.checkers.records import inconsistency
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.convergence import replication_position
 from cluster.simulation.machines.node import Node
 from cluster.slots.exports import Export, State
-
-KnownNode: TypeAlias = nodes.Node
-"""A node's record of another node, or of itself."""
 
 
 def _resumes_export(node: Node, slot: int) -> bool:
@@ -34,8 +30,8 @@ class SlotTables(Rule):
 
     def _init_state(self) -> None:
         self._versions: dict[Node, tuple[int, int]] = {}
-        self._tables: dict[Node, dict[int, KnownNode | None]] = {}
-        self._epochs: dict[Node, dict[KnownNode, int]] = {}
+        self._tables: dict[Node, dict[int, Peer | None]] = {}
+        self._epochs: dict[Node, dict[Peer, int]] = {}
         """The epochs in each of those tables.
 
         One event-loop iteration can take a slot from a master, and then raise its epoch.
@@ -66,7 +62,7 @@ class SlotTables(Rule):
                 self._check_change(node, slot, former, state.owners[slot])
         self._epochs[node] = {owner: owner.config_epoch for owner in self._tables[node].values() if owner is not None}
 
-    def _check_change(self, node: Node, slot: int, former: KnownNode, owner: KnownNode | None) -> None:
+    def _check_change(self, node: Node, slot: int, former: Peer, owner: Peer | None) -> None:
         myself = node.state.myself
         if owner is None:
             if former.master is not None and former.master is not myself and self._keeps(former.master, slot):
@@ -80,12 +76,17 @@ class SlotTables(Rule):
             if self._steady.get((former.node_id, former.config_epoch), 0) >> slot & 1 and self._keeps(former, slot):
                 self.world.fail(f"{node} gives slot {slot} of {former.node_id} to {owner.node_id}, at no greater epoch")
 
-    def _keeps(self, record: KnownNode, slot: int) -> bool:
+    def _keeps(self, record: Peer, slot: int) -> bool:
         """Return whether this is the rightful master of a slot, and has not given the slot up."""
         owner = self.world.checker.owners.of.get(slot)
         if owner is None or not owner.node.in_cluster or owner.node.node_id != record.node_id:
             return False
         return owner.node.state.myself.owns(slot)
+
+    def at_rest(self) -> None:
+        for node in self.world.present:
+            if node.in_cluster and (problem := inconsistency(node.state)):
+                self.world.fail(f"{node}: {problem}")
 
     def why_not_converged(self) -> str:
         masters = [node for node in self.world.present if node.in_cluster and node.state.myself.slot_count]

@@ -6,6 +6,7 @@ had intermediate states between two recorded ones, except before a state that it
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from typing import NamedTuple, TypeAlias
 
 from cluster.simulation.clients.items import Expiring, Item, Value, with_absence
@@ -93,6 +94,11 @@ class StateHistory:
         self.versions = self.versions | latest
 
     # -- reading ----------------------------------------------------------------------------------------
+
+    def has_had(self, item: Item, values: list[Value], since_ms: int = 0) -> bool:
+        """Return whether the server has stored one of these values of an item at any moment from a time on."""
+        first = max(bisect_left(self.states, since_ms, key=lambda state: state.at_ms) - 1, 0)
+        return any(item in state.values and state.values[item] in values for state in reversed(self.states[first:]))
 
     def index_of_arrival(self, versions: Versions) -> int:
         """Return the index of the state since which the current data set has had these versions, or later ones."""

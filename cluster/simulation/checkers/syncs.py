@@ -46,11 +46,6 @@ def log_paths(node: Node, *, is_synced: bool = False) -> list[str]:
     return _paths_in(node.disk.read(MANIFEST, is_synced=is_synced))
 
 
-def syncs_each_write(node: Node) -> bool:
-    """Return whether the settings promise a sync before each reply."""
-    return node.settings.appendfsync == "always" and promises_syncs(node)
-
-
 def promises_syncs(node: Node) -> bool:
     """Return whether the settings promise any sync. With ``no-appendfsync-on-rewrite``, a child can suspend them."""
     return node.settings.appendfsync != "no" and not node.settings.no_appendfsync_on_rewrite
@@ -209,7 +204,7 @@ class Syncs(Rule):
             self._positions[item] = aof.position
             if aof.buffer_bytes and not self._may_postpone_write(node):
                 self.world.fail(f"{node} acknowledges a write of {item} before it has written its append-only file")
-            if syncs_each_write(node):
+            if node.settings.appendfsync == "always" and promises_syncs(node):
                 self._require_synced(node, f"acknowledges a write of {item}")
 
     def _may_postpone_write(self, node: Node) -> bool:
