@@ -58,6 +58,14 @@ def pending_deletion(world: World) -> str:
     return ""
 
 
+def storing_members(world: World) -> list[Node]:
+    """Return the members of durable shards whose append-only file does not have their last full sync yet.
+
+    Only the end of a run waits for them, so that the next fault can hit a shard in this state.
+    """
+    return [node for node in world.present if node.is_durable and node.server.aof.state is AofState.WAIT_REWRITE]
+
+
 def replication_position(node: Node) -> tuple[str, int] | None:
     """Return the replication id and offset, or None while they do not describe the data."""
     stream = node.replication
@@ -98,7 +106,6 @@ def _problems_of_member(world: World, node: Node) -> dict[str, object]:
     return {
         "refuses clients": not node.admits_clients(),
         "is not a full member of its shard": not shard.is_confirmed_by_master or not shard.has_data,
-        "has not stored its full sync": node.server.aof.state is AofState.WAIT_REWRITE,
         "does not know all members of its shard": not ids <= set(shard.shard_config.members),
     }
 

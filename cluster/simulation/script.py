@@ -29,6 +29,7 @@ import attrs
 
 from cluster.admin.command_line import CommandLineError
 from cluster.base.files.text_files import normalized_text
+from cluster.simulation.convergence import storing_members
 from cluster.simulation.machines.node import PORT, Configuration, Node
 from cluster.simulation.steps import table
 from cluster.simulation.steps.flow import Wait
@@ -125,6 +126,7 @@ def run(
         for step in script.steps if script.steps[-1:] == ("heal",) else (*script.steps, "heal"):
             on_step(step)
             perform(world, step, on_skip if script.is_strict else None)
+        world.run_while(lambda: storing_members(world), "a member has not stored its full sync")
     except Exception as failure:
         if script.is_strict and (cause := _mistake_behind(failure, world)):
             raise ScriptError(cause) from failure

@@ -7,9 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from cluster.extensions.durability.takeover_cases import Resolution, Verdict
 from cluster.simulation import checkers
+from cluster.simulation.checkers.kept_files import has_in_file
 from cluster.simulation.checkers.promises import WAIVERS, Promise
 from cluster.simulation.machines.cli import contact
+from cluster.simulation.machines.node import DIR
 from cluster.simulation.script import Script, perform, run, steps_in
 from cluster.simulation.world import World
 
@@ -318,10 +321,116 @@ def test_reconfiguration_waives_recovery_only_for_the_shards_concerned(command: 
     assert waiver_after(f"cluster 2 2; wait 100; send {command}", Promise.RECOVERY) == waiver
 
 
+LOST_IMPORT = """
+    cluster 1 1 1; clients log; burst 100; wait 100; child-time node1 500; migrate node1 slot0
+    until-move import:confirming; wait 2; kill node1
+"""
+
+
 def test_a_target_that_has_lost_an_import_does_not_serve_its_closed_slot() -> None:
+    assert waived(f"{LOST_IMPORT}; wait 1500; start node1; wait 2500") == set()
+
+
+def test_a_closed_slot_that_its_healthy_source_does_not_take_back_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.simulation.checkers.promises.RESTART_MS", -8000)  # The test need not wait so long.
+    world = World(1, appendonly=False, cluster_require_full_coverage=False)
+    perform(world, f"{LOST_IMPORT}; freeze node0; start node1; wait 1000")
+    assert 0 not in world.checker.promises.outages  # The only copy is not healthy.
+    monkeypatch.setattr("cluster.slots.exports.Export.advance", lambda _self: None)
+
+    with pytest.raises(AssertionError, match=r"Recovery: node1 .* nobody has served slot 0"):
+        perform(world, "thaw node0; wait 300; await-recovery")
+
+
+def test_a_snapshot_in_a_shared_directory_must_be_as_new_as_the_last_save() -> None:
+    world = World(1, appendonly=False)
+    perform(world, "servers 2 one-directory; clients log; wait 100; send node1 SAVE")
+    disk = world.nodes[0].disk
+    older = disk.read(f"{DIR}/dump.rdb")
+    perform(world, "burst 100 20; wait 100; send node0 SAVE; kill node0 node1")
+    disk.write(f"{DIR}/dump.rdb", older)
+    disk.edited.clear()  # No operator has done it.
+
+    with pytest.raises(AssertionError, match=r"node0 starts with .* older than its files have promised"):
+        world.heal()
+
+
+def test_the_later_save_in_a_shared_directory_may_be_that_of_a_lagging_replica() -> None:
     steps = """
-        cluster 1 1 1; clients log; burst 100; wait 100; child-time node1 500; migrate node1 slot0
-        until-move import:confirming; wait 2; kill node1; wait 1500; start node1; wait 2500
+        servers 2 one-directory; clients log; wait 100; partition node1; burst 100 20; wait 100
+        send node0 SAVE; send node1 SAVE; kill node0 node1
     """
 
-    assert waived(steps) == set()
+    assert lost(steps) == {"restart"}
+
+
+def test_a_shared_snapshot_keeps_no_write_while_a_running_server_can_replace_it() -> None:
+    world = World(1, appendonly=False)
+    perform(world, f"servers 2 one-directory; {OLD_SNAPSHOT}; send node0 SAVE; kill node0")
+    item = world.clients.items[0]
+    value = item.value_on(world.nodes[0])
+    assert not has_in_file(world.nodes, item, value)
+
+    world.nodes[1].kill()
+
+    assert has_in_file(world.nodes, item, value)
+
+
+LAGGING_MEMBER = """
+    set compatible-with valkey-9.1; set cluster-manual-failover-timeout 600; cluster 3:{}; clients log client-durable
+    wait 100; cut node0 node1; burst 200 20; wait 200
+"""
+TAKEOVER = "send node1 CLUSTER FAILOVER TAKEOVER; wait 700"
+DURABILITY = "cluster.extensions.durability"
+
+
+@pytest.mark.parametrize("mode", ["yes", "on-request"])
+def test_a_takeover_that_passes_over_a_member_with_more_is_found(mode: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(f"{DURABILITY}.takeover.verdict_of", lambda _inquiry: Verdict.ALONE)
+
+    with pytest.raises(AssertionError, match="Durable: node1 takes over beside node2, but lacks a committed write"):
+        perform(World(1), f"{LAGGING_MEMBER.format(mode)}; {TAKEOVER}")
+
+
+def test_a_takeover_beside_a_master_and_a_majority_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(f"{DURABILITY}.takeover.verdict_of", lambda _inquiry: Verdict.ALONE)
+
+    with pytest.raises(AssertionError, match="node1 takes over alone, although it reaches a master and a majority"):
+        perform(World(1), f"cluster 3:yes; wait 100; {TAKEOVER}")
+
+
+def test_a_member_with_more_that_joins_a_takeover_by_itself_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(f"{DURABILITY}.lineage.resolution_in_parent", lambda *_, **__: Resolution.JOIN)
+    steps = f"{LAGGING_MEMBER.format('yes')}; kill node0 node2; repair-network; {TAKEOVER}; start node2; wait 2000"
+
+    with pytest.raises(AssertionError, match="Durable: node1 replaces the data of node2, but lacks a committed"):
+        perform(World(1), steps)
+
+
+def test_a_member_that_trusts_a_truncated_file_is_found_at_its_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = "cluster 3:yes; clients log; burst 200 20; wait 200; kill node1; tear-file node1 600; start node1; wait 50"
+    perform(World(1), steps)
+    monkeypatch.setattr(f"{DURABILITY}.storage.Storage.file_truncated", lambda _self: None)
+
+    with pytest.raises(AssertionError, match="Durable: node1 trusts its log, but lacks a committed write"):
+        perform(World(1), steps)
+
+
+SLOW_REWRITE = "cluster 3:yes; clients log; wait 100; kill node1; erase node1 data; child-time node1 {}; heal"
+
+
+def test_heal_does_not_hide_a_recovery_that_waits_for_a_rewrite(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.simulation.checkers.promises.RECOVERY_TIMEOUTS", -2)  # The limit is three seconds.
+
+    with pytest.raises(AssertionError, match="Recovery: node"):
+        perform(World(1), f"{SLOW_REWRITE.format(8000)}; kill node2; wait 1500; await-recovery")
+
+
+def test_lost_files_count_until_the_rewrite_has_replaced_them() -> None:
+    world = World(1)
+    perform(world, SLOW_REWRITE.format(2000))
+    assert world.checker.operator_acts.changed_files == {world.nodes[1]}
+
+    perform(world, "until node1 no-child 2100; wait 100")
+
+    assert not world.checker.operator_acts.changed_files

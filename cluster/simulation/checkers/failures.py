@@ -159,7 +159,7 @@ class FailoverCause(Rule):
         master, world = replica.master, self.world
         if not (replica.is_awake and replica.replication.state.link_up and world.network.is_reachable(replica, master)):
             return False
-        return master.is_awake and master.in_cluster and world.checker.reach.talks_to_majority(master)
+        return master.is_awake and master.in_cluster and world.checker.reach.has_majority(master)
 
     def check_candidate(self, candidate: Node, master_id: str) -> None:
         """Fail if a replica asks for votes without a FAIL flag, or because of an outdated one from its nodes.conf."""

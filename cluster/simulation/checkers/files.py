@@ -8,7 +8,7 @@ A lower bound is the index in the server's state history of the oldest acceptabl
 
 A power failure lowers ``written`` to ``synced``, and a hole left by a failed fsync (syncs.py) stops ``synced`` from
 rising. At startup, ``written`` applies with ``appendonly yes`` and a manifest; otherwise the server must load its
-snapshot.
+snapshot. In a shared directory, the last save to end may be another server's, so the lowest of their bounds applies.
 
 A master may instead start with a state that one of its replicas has had since the master ended (a refill), if
 this state lacks no write of the lower bound.
@@ -33,7 +33,6 @@ from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import State, StateHistory, Versions
 from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, promises_syncs
 from cluster.simulation.checkers.texts import short
-from cluster.simulation.clients.items import with_absence
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.disk import Inode
 from cluster.store.persistence.aof_adapter import AofState
@@ -114,8 +113,8 @@ class SnapshotBound:
     def __init__(self, node: Node, state_history: StateHistory) -> None:
         self._node, self._state_history = node, state_history
         self.index = 0
-        self._begun: dict[int, int] = {}
-        """The state index of each snapshot of this process, by snapshot number."""
+        self._begun: dict[int, dict[SnapshotBound, int]] = {}
+        """For each snapshot number of this process, the bounds that its end raises for all users of the directory."""
         self._received: set[Inode] = set()
         """The files that have arrived from a master since the last complete load of one."""
         self._loads_file = False
@@ -132,14 +131,18 @@ class SnapshotBound:
     def sample(self, *, is_fork: bool = False) -> None:
         """Note the saves that have begun or succeeded. The server counts a background save only after its fork."""
         saver = self._node.server.saving.saver
-        is_in_child = self._node.server.saving.disk_snapshot_is_running() and saver.child is not self._child
-        self._begun.setdefault(saver.files_begun, self._forked if is_in_child else self._state_history.last_index)
+        if self.has_new_save():
+            snapshots = self._node.world.checker.files.snapshots
+            users = [snapshots[user] for user in self._node.disk_users if user.has_started]
+            self._begun[saver.files_begun] = {user: user.oldest_unsaved() for user in users}
+            if saver.child is self._child:  # The save has not forked.
+                self._begun[saver.files_begun][self] = self._state_history.last_index
         self._child = saver.child
         if is_fork:
             self._forked = self._state_history.last_index
-        if saver.file_on_disk:
-            self.promise(self._begun.get(saver.file_on_disk, NO_GUARANTEE))
-            self._begun[saver.file_on_disk] = NO_GUARANTEE  # The server may remove the file later.
+        bounds = self._begun.get(saver.file_on_disk, {}) if saver.file_on_disk else {}
+        while bounds:  # Each counts once, because the server may remove the file later.
+            SnapshotBound.promise(*bounds.popitem())
 
     def check_changes(self) -> None:
         """Fail if no save point would save a write that the snapshot lacks."""
@@ -154,12 +157,6 @@ class SnapshotBound:
     def oldest_unsaved(self) -> int:
         """Return the oldest state that a running or later save can write."""
         return self._forked if self._node.server.saving.disk_snapshot_is_running() else self._state_history.last_index
-
-    def check_items(self, versions: Versions) -> None:
-        """Fail unless the last snapshot of the running process has these versions, or later ones."""
-        for item, version in versions.items() if self.index != NO_GUARANTEE else ():
-            if self._state_history.states[self.index].values.get(item) not in with_absence(item.history[version:]):
-                self._node.world.fail(f"{self._node} lets the source delete {item} before a snapshot has it")
 
     def sample_transfer(self) -> None:
         """Note the file that a master has sent. It becomes the snapshot before the server has loaded it."""
@@ -176,11 +173,11 @@ class SnapshotBound:
             self.index = NO_GUARANTEE if is_temporary else self._state_history.last_index
 
     def lower_bound_at_start(self) -> int:
-        """Return the lower bound. A snapshot has none if it is shared, was not loaded, or a cache has set it aside."""
+        """Return the lower bound. A snapshot has none if it was not loaded, or if a cache has set it aside."""
         disk = self._node.disk
         file = disk.inode_at(f"{DIR}/{self._node.settings.dbfilename}")
         is_set_aside = file is None and disk.inode_at(f"{_SNAPSHOT}.outdated")
-        return NO_GUARANTEE if file in self._received or is_set_aside or len(self._node.disk_users) > 1 else self.index
+        return NO_GUARANTEE if file in self._received or is_set_aside else self.index
 
     def ended(self, *, is_graceful: bool) -> None:
         node, stopping = self._node, self._node.server.stopping
@@ -197,7 +194,7 @@ class FileChecker(Rule):
     def _init_state(self) -> None:
         self._state_histories: dict[Node, StateHistory] = {}
         self._logs: dict[Node, LogBounds] = {}
-        self._snapshots: dict[Node, SnapshotBound] = {}
+        self.snapshots: dict[Node, SnapshotBound] = {}
         self._manifests: dict[Node, bool] = {}
         """Whether each server has had a manifest before its latest start."""
         self._restores: dict[Node, bytes | None] = {}
@@ -209,7 +206,7 @@ class FileChecker(Rule):
     def __getitem__(self, node: Node) -> StateHistory:
         if node not in self._state_histories:
             state_history = self._state_histories[node] = StateHistory(node)
-            self._logs[node], self._snapshots[node] = LogBounds(node, state_history), SnapshotBound(node, state_history)
+            self._logs[node], self.snapshots[node] = LogBounds(node, state_history), SnapshotBound(node, state_history)
         return self._state_histories[node]
 
     def shows_data(self, node: Node) -> bool:
@@ -224,7 +221,7 @@ class FileChecker(Rule):
         self._manifests[node] = node.disk.read(MANIFEST) is not None
         self._restores[node] = node.disk.read(_SNAPSHOT) if node in self.world.checker.operator_acts.must_win else None
         self[node].is_refilled = False
-        log, snapshot = self._logs[node], self._snapshots[node]
+        log, snapshot = self._logs[node], self.snapshots[node]
         edited = set(filter(_is_data, node.disk.edited))
         log.before_start(edited)
         if edited:
@@ -237,11 +234,11 @@ class FileChecker(Rule):
     def copied(self, node: Node) -> None:
         """Called when an operator copies the directory of a server."""
         if self.shows_data(node):
-            lower_bounds = self._logs[node].written, self._snapshots[node].lower_bound_at_start()
+            lower_bounds = self._logs[node].written, self.snapshots[node].lower_bound_at_start()
             self._copies[node] = Copy(_data_files(node), *lower_bounds, self.world.checker.migrations.grant_count)
 
     def started(self, node: Node) -> None:
-        state_history, log, snapshot = self[node], self._logs[node], self._snapshots[node]
+        state_history, log, snapshot = self[node], self._logs[node], self.snapshots[node]
         node.disk.edited.clear()
         if node.server.aof.failed_command:
             return
@@ -257,10 +254,14 @@ class FileChecker(Rule):
     def _check_start(self, node: Node, lower_bound: int) -> State:
         """Check the data with which a server starts, and return the recorded state, or the first if that is unknown."""
         state_history, values = self[node], {item: item.value_on(node) for item in self.world.clients.items}
-        if lower_bound == NO_GUARANTEE:
+        if lower_bound == NO_GUARANTEE or len(node.disk_users) > 1:
+            others = (user for user in node.disk_users if user is not node)
+            bounds = {node: lower_bound} | {user: self.snapshots[user].lower_bound_at_start() for user in others}
             for item, value in values.items():
-                if value not in with_absence(item.history):
-                    self.world.fail(f"{node} starts with {item} as {short(value)}, which no client has written")
+                version = min(self[user].states[max(index, 0)].versions.get(item, 0) for user, index in bounds.items())
+                if not item.has_had(value, version):
+                    what = "is older than its files have promised" if value in item.history else "no client has written"
+                    self.world.fail(f"{node} starts with {item} as {short(value)}, which {what}")
             return self._find_refill(node, state_history.states[0]) or state_history.states[0]
         if (index := state_history.find_loaded(range(lower_bound, len(state_history.states)))) is None:
             if state := self._find_refill(node, state_history.states[lower_bound]):
@@ -290,7 +291,7 @@ class FileChecker(Rule):
     # -- the running server -----------------------------------------------------------------------------
 
     def after_iteration(self, node: Node) -> None:
-        state_history, snapshot, is_idle = self[node], self._snapshots[node], node.process.loop.is_idle
+        state_history, snapshot, is_idle = self[node], self.snapshots[node], node.process.loop.is_idle
         snapshot.sample_transfer()
         if state_history.is_replacing and is_idle and not node.is_loading and not node.server.exit_requested.is_set():
             state_history.loaded(like=state_history.states[-1])  # The load has failed, and has left no data.
@@ -303,26 +304,26 @@ class FileChecker(Rule):
 
     def before_call(self, node: Node, is_fork: bool) -> None:
         """Note the state that a save writes, because further commands can run in the same iteration."""
-        if (is_fork or self._snapshots[node].has_new_save()) and self.shows_data(node):
+        if (is_fork or self.snapshots[node].has_new_save()) and self.shows_data(node):
             self[node].read_memory()
-            self._snapshots[node].sample(is_fork=is_fork)
+            self.snapshots[node].sample(is_fork=is_fork)
 
     def dropped_data(self, node: Node) -> None:
-        self._snapshots[node].sample_transfer()
+        self.snapshots[node].sample_transfer()
         self[node].is_replacing = True
 
     def synced(self, node: Node, is_full: bool) -> None:
         if is_full:
             self[node].loaded(like=self[node].states[-1])
-            self._snapshots[node].full_sync_loaded()
+            self.snapshots[node].full_sync_loaded()
 
     def flushed(self, node: Node) -> None:
         """Called at the OK to FLUSHALL. With save points, the server has saved the empty data set."""
         if node.is_master and node.settings.save and not node.has_bad_disk and not node.key_count:
             self[node].read_memory()
-            if self[node].states[self._snapshots[node].oldest_unsaved()].values:
+            if self[node].states[self.snapshots[node].oldest_unsaved()].values:
                 self.world.fail(f"{node} answers FLUSHALL, but continues to save the flushed keys")
-            self._snapshots[node].promise(self[node].last_index)
+            self.snapshots[node].promise(self[node].last_index)
 
     def released(self, target: Node, versions: Versions, *, is_undisturbed: bool) -> None:
         """Called when the target of an atomic slot migration has let the source delete these items.
@@ -334,9 +335,11 @@ class FileChecker(Rule):
             if promises_syncs(target):
                 self._logs[target].promise(index, is_synced=True)
         elif settings.save and not settings.appendonly:
-            if is_undisturbed:
-                self._snapshots[target].check_items(versions)
-            self._snapshots[target].promise(index)
+            saved = self.snapshots[target].index
+            for item, version in versions.items() if is_undisturbed and saved != NO_GUARANTEE else ():
+                if not item.has_had(self[target].states[saved].values.get(item), version):
+                    self.world.fail(f"{target} lets the source delete {item} before a snapshot has it")
+            self.snapshots[target].promise(index)
 
     # -- the end ----------------------------------------------------------------------------------------
 
@@ -346,7 +349,7 @@ class FileChecker(Rule):
         self._since_end.setdefault(node, {other: self[other].last_index for other in self.world.nodes})
         is_graceful = shows_data and node.process.exit_code == 0
         self._logs[node].ended(is_graceful=is_graceful)
-        self._snapshots[node].ended(is_graceful=is_graceful)
+        self.snapshots[node].ended(is_graceful=is_graceful)
 
     def lost_power(self, node: Node) -> None:
         if log := self._logs.get(node):

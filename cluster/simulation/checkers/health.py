@@ -94,12 +94,16 @@ class Health(Rule):
 
     def unserved_slots(self) -> dict[int, list[Node]]:
         """Return the slots without service, each with the healthy nodes of its shard if a majority is healthy."""
-        world, found = self.world, dict[int, list[Node]]()
+        world, sources, found = self.world, self.world.checker.migrations.sources, dict[int, list[Node]]()
         able = [machine for machine in self._healthy if not self._has_lost_its_place(machine)]
         for slot, (master, _) in world.checker.owners.of.items():
             if not self._note_service(slot, master):
                 copies = [node for node in world.shard_of(master) if node in able]
                 found[slot] = copies if _is_majority(able, self._voters(master)) else []
+            elif not is_closed(master, slot):
+                self.served_ms[slot] = world.now_ms
+            elif master in able and any(node.is_master and node in able for node in world.shard_of(sources[slot])):
+                found[slot] = [master]  # The copy is at the source, which must take the slot back.
         return found
 
     def _has_lost_its_place(self, node: Node) -> bool:
@@ -113,7 +117,7 @@ class Health(Rule):
         return was_in_sync or node.is_durable or self.world.checker.owners.is_master_of(slot, node)
 
     def _note_service(self, slot: int, master: Node) -> bool:
-        """Return whether the rightful master of a slot serves, in reach of a majority."""
+        """Return whether the rightful master of a slot works, in reach of a majority. The slot may be closed."""
         if not master.accepts(slot):
             return False
         network = self.world.network
@@ -121,7 +125,6 @@ class Health(Rule):
             voters = self._voters(master)
             if not _is_majority([voter for voter in voters if network.is_reachable(master, voter)], voters):
                 return False
-        self.served_ms[slot] = self.world.now_ms
         replicas = (node for node in self.world.nodes if node.is_ready and node.master is master)
         self._in_sync[slot] = {
             node: node.incarnation
@@ -140,6 +143,11 @@ class Health(Rule):
         return list(dict.fromkeys(owner.node for owner in world.checker.owners.of.values()))
 
 
+def is_closed(node: Node, slot: int) -> bool:
+    """Return whether the target of an atomic slot migration refuses a slot, because it has restarted without it."""
+    return node.in_cluster and bool(node.migrations.engine.unfilled >> slot & 1)
+
+
 def _is_majority(machines: list[Node], voters: list[Node]) -> bool:
     return 2 * sum(voter in machines for voter in voters) > len(voters)
 
@@ -150,10 +158,10 @@ def _works(machine: Node) -> bool:
         return False
     world, settings = machine.world, machine.settings
     is_stalled = any(end.stalled_until_ms > world.now_ms for end in machine.endpoints)
-    is_closed = any(ip == machine.ip for ip, _port in world.network.closed_ports)
+    has_closed_port = any(ip == machine.ip for ip, _port in world.network.closed_ports)
     is_locked_out = settings.masterauth and not settings.requirepass
     has_bad_disk = machine.has_bad_disk or machine.disk.sync_ms >= NOTICEABLE_MS
     # A member of a durable shard that has lost its files counts as failed until it has resynchronised.
     has_lost_files = machine.is_durable and machine in world.checker.operator_acts.changed_files
     awaits_data = has_lost_files and not (machine.leads or machine.replication.state.link_up)
-    return not (is_stalled or is_closed or is_locked_out or has_bad_disk or awaits_data)
+    return not (is_stalled or has_closed_port or is_locked_out or has_bad_disk or awaits_data)

@@ -15,13 +15,13 @@ from cluster.store.persistence.rdb_reader import RdbParser, RdbSink
 
 
 def has_in_file(nodes: list[Node], item: Item, entry: bytes) -> bool:
-    """Return whether a recovery file has the entry, or any file of a server that is down.
+    """Return whether a recovery file has the entry, or any file of a directory whose servers are all down.
 
     The data files of a running server do not count, because its next save replaces them.
     """
     for node in nodes:
         for path, content in node.disk.files(DIR).items():
-            is_kept = not node.is_ready or path.startswith(f"{DIR}/lost-writes-")
+            is_kept = not any(user.is_ready for user in node.disk_users) or path.startswith(f"{DIR}/lost-writes-")
             if is_kept and not path.endswith(".part") and _has(content, item.keys[0], entry):
                 return True
     return False

@@ -18,7 +18,7 @@ from cluster.simulation.checkers.libraries import codes_on
 from cluster.simulation.checkers.promises import REACH_MS
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.texts import short
-from cluster.simulation.clients.items import Expiring, Item, Value, with_absence
+from cluster.simulation.clients.items import Expiring, Item, Value
 from cluster.simulation.machines.node import NODES_CONF, Node
 from cluster.slots import exports, imports
 from cluster.slots.ledger import Entry, Phase
@@ -48,6 +48,8 @@ class Migrations(Rule):
     def _init_state(self) -> None:
         self.grants: dict[int, Grant] = {}
         self.grant_count = 0
+        self.sources: dict[int, Node] = {}
+        """The last node that has had an export of each slot."""
         self.targets: dict[int, Node] = {}
         """The last node that has begun to import each slot, since the world was last at rest."""
         self.interrupted: set[int] = set()
@@ -87,6 +89,7 @@ class Migrations(Rule):
         return is_new
 
     def _check_export(self, source: Node, entry: Entry) -> None:
+        self.sources |= {slot: source for slot in self.world.slots if entry.slots >> slot & 1}
         if entry.phase is Phase.GRANTED and self._is_new(entry.attempt, entry.phase):
             self._note_grant(source, entry)
         elif entry.phase is Phase.RELEASED:
@@ -172,7 +175,7 @@ class Migrations(Rule):
 
     def _require_items(self, node: Node, grant: Grant, event: str) -> None:
         for item, version in grant.versions.items():
-            if (value := item.value_on(node)) not in with_absence(item.history[version:]):
+            if not item.has_had(value := item.value_on(node), version):
                 self.world.fail(f"{event}, and {node} has {item} as {short(value)}, which is older than the grant")
 
     def _check_release(self, source: Node, slot: int, grant: Grant) -> None:

@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.items import Item
+from cluster.simulation.convergence import storing_members
 from cluster.simulation.machines.node import DIR, NODES_CONF, Node
 from cluster.simulation.system.network import Endpoint
 
@@ -20,7 +21,7 @@ _FORCES_ANY: Final = r"SENTINEL FAILOVER \S+$|^FAILOVER .*FORCE"
 """The commands that force the promotion of a node other than their receiver."""
 _REMOVES: Final = r"CLUSTER (DELSLOTS|FLUSHSLOTS|RESET|FORGET (?P<id>\w+))"
 _RECONFIGURES: Final = f"{_REMOVES}|CLUSTER FAILOVER TAKEOVER|SET DURABLE-WRITES"
-_ACT: Final = re.compile(f"{_RECONFIGURES}|{_FORCES}|{_FORCES_ANY}")
+_ACT: Final = re.compile(f"{_RECONFIGURES}|{_FORCES}|{_FORCES_ANY}|CLUSTER REPLICATE")
 _LENGTHS: Final = re.compile(rb"(?:\r\n|^)(?:[*$]\d+\r\n)*")
 _COMMAND_BYTES_MAX: Final = 512
 _DATA_FILE: Final = re.compile(rf"{DIR}/(dump\.rdb|appendonlydir/.*)")
@@ -47,6 +48,8 @@ class OperatorActs(Rule):
         """The nodes that have restarted with replaced, truncated or deleted data files or nodes.conf."""
         self.erased: set[Node] = set()
         """The nodes that have restarted after all their files were deleted."""
+        self._storing: set[Node] = set()
+        """The members whose changed files were still on disk at the last rest, until their process replaces them."""
         self._acts: list[Act] = []
         self._promoted: set[Node] = set()
         """The nodes that have restarted while they served, since the last command. No promotion explains their data."""
@@ -64,7 +67,8 @@ class OperatorActs(Rule):
             self._acts.append(
                 Act(node, command.upper(), subject, self.world.shard_of(subject), has_slots, self.world.now_ms)
             )
-            self._promoted.clear()
+            if found[0] != "CLUSTER REPLICATE":
+                self._promoted.clear()
 
     def request_refused(self, node: Node, command: str) -> None:
         for act in [act for act in self._acts if (act.receiver, act.command) == (node, command.upper())][-1:]:
@@ -101,6 +105,7 @@ class OperatorActs(Rule):
     def ended(self, node: Node) -> None:
         self._files[node] = node.disk.files(DIR)
         self.must_win.discard(node)
+        self._storing.discard(node)
         if node.has_started and (shutdown := node.server.stopping.options) is not None and shutdown.save is False:
             self.restored.add(node)
             if node.process.exit_code == 0 and node.master is node and not node.bad_disk_ms:
@@ -133,6 +138,9 @@ class OperatorActs(Rule):
     def after_iteration(self, node: Node) -> None:
         if node in self.restored and node.replication.state.link_up:
             self.restored.discard(node)
+        if node in self._storing and node not in storing_members(self.world):
+            self._storing.remove(node)
+            self.changed_files.discard(node)
 
     def acknowledged(self, item: Item, node: Node, sent_ms: int) -> None:
         if self.world.checker.owners.is_master_of(item.slot, node) and not node.is_stopping:
@@ -140,5 +148,7 @@ class OperatorActs(Rule):
 
     def at_rest(self) -> None:
         self._acts = [act for act in self._matching(_FORCES) if act.receiver in self.world.away]
+        self._storing = self.changed_files.intersection(storing_members(self.world))
         for nodes in (self.restored, self.changed_files, self.erased):
             nodes.intersection_update(self.world.away)
+        self.changed_files |= self._storing

@@ -23,6 +23,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from cluster.simulation.checkers.health import is_closed
 from cluster.simulation.checkers.kept_files import has_in_file
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.clients.items import Item, Value, with_absence
@@ -57,7 +58,7 @@ class Breach(NamedTuple):
     node: Node
     """The node that begins to serve, that drops a write, or that is a healthy copy and does not take over."""
     holder: Node
-    """The node that has the write which ``node`` lacks. Only the first promise has a second node."""
+    """The node that has the write which ``node`` lacks. It is ``node`` if no second one is involved."""
     at_ms: int
 
     @property
@@ -103,6 +104,13 @@ def _is_interrupted_migration(case: Breach) -> bool:
     is_target = checker.migrations.targets.get(case.slot) in case.shard
     is_unfinished = is_target and not checker.owners.is_in_shard(case.slot, case.node)
     return case.slot in checker.migrations.interrupted and (is_unfinished or case.slot in checker.owners.importers)
+
+
+def _is_given_up(case: Breach) -> bool:
+    acts, holder = case.checker.operator_acts, case.holder
+    is_sound = holder is not case.node and holder not in acts.changed_files and not holder.expected_errors
+    must_be_kept = is_sound and not acts.has_got("REPLICATE", [holder])
+    return acts.has_got("DURABLE-WRITES NO", case.shard) or (acts.has_got("TAKEOVER", case.shard) and not must_be_kept)
 
 
 WAIVERS: Final = {
@@ -153,8 +161,10 @@ WAIVERS: Final = {
     ),
     "guarantee given up": Waiver(
         Promise.DURABLE,
-        "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`.",
-        lambda case: case.checker.operator_acts.has_got("TAKEOVER|DURABLE-WRITES NO", case.shard),
+        "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`. A takeover still "
+        "neither passes over a member within reach that has the write in sound files, nor erases such a member before "
+        "it gets `CLUSTER REPLICATE`.",
+        _is_given_up,
     ),
     "lost majority": Waiver(
         Promise.DURABLE,
@@ -235,10 +245,10 @@ class Promises(Rule):
 
     # -- 1. Best copy, and 3. Durable -------------------------------------------------------------------
 
-    def note_service(self, node: Node, answered: int = 0) -> None:
+    def note_service(self, node: Node, answered: int | None = None) -> None:
         """Check the slots that a node has begun to serve. One that it has closed counts once it is ``answered``."""
-        closed = node.migrations.engine.unfilled & ~answered if node.in_cluster else 0
-        served = [slot for slot in self.world.slots if node.is_master and node.accepts(slot) and not closed >> slot & 1]
+        accepted = filter(node.accepts, self.world.slots if node.is_master else ())
+        served = [slot for slot in accepted if slot == answered or not is_closed(node, slot)]
         before, self.served[node] = self.served[node], served
         for item in self.world.clients.items if served != before else ():
             if item.slot in served and item.slot not in before:
@@ -254,6 +264,15 @@ class Promises(Rule):
         version = self.world.checker.replies.committed_version(item)
         if not any(item.has_had(value, version) for value in with_absence([item.value_on(node)])):
             self._breach(self.case(Promise.DURABLE, item.slot, node), f"serves without a committed write of {item}")
+
+    def require_commits(self, node: Node, holder: Node, values: dict[Item, Value], event: str) -> None:
+        """Fail if a node lacks a committed write, and is behind these values of ``holder``. durable.py says when."""
+        replies = self.world.checker.replies
+        for item in replies.items_of_shard(holder):
+            known = item.history[replies.committed_version(item)], values.get(item)
+            if all(item.value_on(node) not in item.since(value) for value in known):
+                text = f"{event}, but lacks a committed write of {item}"
+                self._breach(self.case(Promise.DURABLE, item.slot, node, holder), text)
 
     def _check_best_copy(self, node: Node, item: Item, values: dict[Node, Value]) -> None:
         """Compare a master's value of an item with those of other nodes."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Final
 
 from cluster.simulation.checkers.rule import Rule
@@ -32,15 +31,9 @@ class Reachability(Rule):
         if propagation_ms >= self.propagation_ms or world.now_ms > self._slow_until_ms:
             self.propagation_ms, self._slow_until_ms = propagation_ms, world.now_ms + AFTERMATH_MS
 
-    def hears_majority(self, node: Node) -> bool:
-        """Return whether packets of a majority of the masters that a node knows can arrive there."""
-        return self._has_majority(node, self.world.network.passes)
-
-    def talks_to_majority(self, node: Node) -> bool:
-        """Return whether packets also pass in the other direction."""
-        return self._has_majority(node, self.world.network.is_reachable)
-
-    def _has_majority(self, node: Node, is_connected: Callable[[Node, Node], bool]) -> bool:
+    def has_majority(self, node: Node, *, one_way: bool = False) -> bool:
+        """Return whether a node reaches a majority of the masters that it knows, or ``one_way`` only hears them."""
+        is_connected = self.world.network.passes if one_way else self.world.network.is_reachable
         voters = {peer.node_id for peer in node.state.nodes.values() if peer.slot_count and peer.is_master}
         machines = [other for other in self.world.nodes if other.in_cluster and other.node_id in voters]
         heard = sum(other is node or (other.is_awake and is_connected(other, node)) for other in machines)

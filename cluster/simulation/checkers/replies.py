@@ -92,7 +92,7 @@ class Replies(Rule):
 
     def read(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         """Check the value that a master has returned to the item's client."""
-        self.world.checker.promises.note_service(node, 1 << item.slot)  # It may have begun in this iteration.
+        self.world.checker.promises.note_service(node, item.slot)  # It may have begun in this iteration.
         branch = self._branch(item, node)
         if value not in self.as_seen(branch.values, node, sent_ms):
             if not branch.window or value not in self.as_seen([branch.fallback], node, sent_ms):

@@ -30,8 +30,8 @@ class Service(Rule):
     def poll(self) -> None:
         for node in self.world.nodes:
             is_checked = node.is_ready and node.in_cluster and node.state.myself.slot_count and not node.is_durable
-            is_partitioned = is_checked and not self.world.checker.reach.talks_to_majority(node)
-            if not is_partitioned or self.world.checker.reach.hears_majority(node):
+            is_partitioned = is_checked and not self.world.checker.reach.has_majority(node)
+            if not is_partitioned or self.world.checker.reach.has_majority(node, one_way=True):
                 self._unheard.discard(node)
             if is_partitioned or (is_checked and self._can_hear_of_successor(node)):
                 self._warned_ms.setdefault(node, self.world.now_ms)
@@ -67,13 +67,11 @@ class Service(Rule):
             self.world.fail(f"{node} accepts a write {warned_for_ms} ms after it was partitioned or replaced")
 
     def _check_early_end(self, node: Node, slot: int, sent_ms: int) -> None:
-        checker = self.world.checker
+        checker, acts = self.world.checker, self.world.checker.operator_acts
         successor, replaced_ms = checker.owners.of[slot]
         suspected_ms = checker.crash_detection.suspected_early_ms.get(node, 0)
-        is_forced = checker.operator_acts.has_got("TAKEOVER", self.world.nodes) or checker.operator_acts.forced_ms(
-            successor
-        )
+        is_forced = acts.has_got("TAKEOVER", self.world.nodes) or acts.forced_ms(successor)
         is_early = self._warned_ms[node] < suspected_ms <= replaced_ms
-        if successor is not node and not is_forced and is_early and not checker.reach.hears_majority(node):
+        if successor is not node and not is_forced and is_early and not checker.reach.has_majority(node, one_way=True):
             if (late_ms := sent_ms - max(replaced_ms, node.resumed_ms)) > checker.reach.propagation_ms:
                 self.world.fail(f"{node} was replaced before the node timeout, and accepts a write {late_ms} ms later")

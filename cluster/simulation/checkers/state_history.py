@@ -103,10 +103,9 @@ class StateHistory:
     def index_of_arrival(self, versions: Versions) -> int:
         """Return the index of the state since which the current data set has had these versions, or later ones."""
         self.read_memory()
-        since = {item: with_absence(item.history[version:]) for item, version in versions.items()}
         index = self.last_index
         while not self.states[index].is_loaded:
-            if any(self.states[index - 1].values.get(item) not in values for item, values in since.items()):
+            if not all(item.has_had(self.states[index - 1].values.get(item), versions[item]) for item in versions):
                 break
             index -= 1
         return index

@@ -5,8 +5,5 @@ from typing import Final
 
 _SHORT: Final = reprlib.Repr()
 _SHORT.maxother = 70
-
-
-def short(value: object) -> str:
-    """Return the beginning and the end of a value's text."""
-    return _SHORT.repr(value)
+short: Final = _SHORT.repr
+"""Return the beginning and the end of a value's text."""

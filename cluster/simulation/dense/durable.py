@@ -38,6 +38,13 @@ _OUTAGES: Final = (
     f"cut m s; {WRITES}; partition m; {CRASH}|stop r; start r; wait 1300",
     f"cut m s; {WRITES}; partition m; {CRASH} r; erase r data; start r; wait 1300",
 )
+_TAKEOVER: Final = f"{WRITES}; send r CLUSTER FAILOVER TAKEOVER; until r leading 2300"
+_LACKING_MEMBERS: Final = (
+    f"cut m r; {_TAKEOVER}",
+    f"partition r; {_TAKEOVER}; {CRASH} m s; repair-network; start m|s; wait 1300",
+    "kill m|r; tear-file m r 100..900; start m r; wait 0..300",
+)
+"""A member lacks committed writes, and must neither win against the others nor trust its file."""
 _FULL_SYNC: Final = "new-history m; until r received|loading|in-sync 600"
 
 
@@ -52,12 +59,14 @@ def durable(dice: Dice) -> Iterator[str]:
     for _ in range(3):
         yield f"name master0 =m; name replica0 =r; name replica0b =s; {WRITES}"
         yield dice.maybe(0.3, "send m|r|nodes BGREWRITEAOF; wait 0..30", _FULL_SYNC)
-        if dice.random() < 0.15:  # The manual allows older files only after a regular shutdown.
+        if (kind := dice.random()) < 0.15:  # The manual allows older files only after a regular shutdown.
             yield f"copy-folder r; cut m s; {WRITES}"
             yield dice.maybe(0.5, f"slow-save r 300; fail-call r write|sync error; {WRITES}")
             yield "partition m; stop r FORCE|NOW; repair-disk r"
             yield dice.maybe(0.5, "lose-unsynced r")  # Only nodes.conf then tells that the files are older.
             yield "put-back-after-shutdown r; start r; wait 1300"
+        elif kind < 0.27:
+            yield dice.one(*_LACKING_MEMBERS)
         else:
             yield dice.maybe(0.4, *(f"{lag}; {WRITES}" for lag in _LAGS))
             yield dice.one(*_OUTAGES)
