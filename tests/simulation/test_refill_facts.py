@@ -11,6 +11,7 @@ from cluster.node.data_set.refill.starting_master import Refill
 from cluster.node.peer_commands import PeerConnection
 from cluster.simulation.machines.node import DIR, PORT, Node
 from cluster.simulation.script import perform
+from cluster.simulation.world import World
 from cluster.store.recovery import sidecars
 from cluster.store.recovery.start_plan import UNFINISHED_MAX
 from cluster.store.replication.refill import ABSENT_MS
@@ -101,6 +102,19 @@ def test_copy_of_a_directory_on_another_host_serves_its_own_data(original: str) 
     shard.world.run_until(lambda: copy.is_ready, LIMIT_MS)
 
     assert numbers_on(copy, SLOT) == [0]
+
+
+def test_replica_that_waits_on_a_dead_connection_refills_a_master_that_needs_its_call() -> None:
+    steps = """
+        set appendonly no; servers 2; clients log; name master0 =m; send m SAVE; copy-folder m; burst 60 20; wait 30
+        writes off; wait 30; freeze m; send node1 CLIENT KILL TYPE master; wait 30; cut-power m; put-back m data
+        start m; until m serving
+    """
+    world = World(1)
+
+    perform(world, steps)
+
+    assert world.nodes[0].server.data.refill.source is not None
 
 
 # The master records who is stale ------------------------------------------------------------------------------------

@@ -15,6 +15,7 @@ See Redis 7.0 replication.c (syncWithMaster, readSyncBulkPayload).
 
 from __future__ import annotations
 
+from cluster.base.settings import Settings
 from cluster.store.replication.effects import Effect, Log
 from cluster.store.replication.link import (
     Action,
@@ -28,6 +29,11 @@ from cluster.store.replication.manager import Replication
 from cluster.store.replication.replica import NODE_ID_PREFIX, RUN_ID_PREFIX, SKIPS_PUBLISH
 from cluster.store.replication.state import NO_OFFSET, FailoverState, LinkState
 from cluster.store.replication.whole_stream import SOURCE_PORT_PREFIX
+
+
+def announced_port(settings: Settings) -> int:
+    """Return the port under which a replica introduces itself to its master."""
+    return settings.replica_announce_port or (settings.tls_replication and settings.tls_port) or settings.port
 
 
 class MasterConnection:
@@ -62,9 +68,7 @@ class MasterConnection:
         names += [SOURCE_PORT_PREFIX + b"%d" % source_port] if source_port else []
         self.handshake = MasterHandshake(
             HandshakeOptions(
-                listening_port=settings.replica_announce_port
-                or (settings.tls_replication and settings.tls_port)
-                or settings.port,
+                listening_port=announced_port(settings),
                 announced_ip=settings.replica_announce_ip,
                 user=login[0],
                 password=login[1],

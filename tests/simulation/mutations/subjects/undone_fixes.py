@@ -231,4 +231,17 @@ MUTATIONS = [
             wait 20; until m failed-call 200; kill m; start m
         """,
     ),
+    Mutation(
+        "dead-link-hides-replica",
+        "cluster/node/data_set/refill/caller.py",
+        "if is_due and self.awaits_master",
+        "if False and self.awaits_master",
+        "after a power cut, a master does not refill from a replica that waits for a reply on the dead connection",
+        "dense-restarts",
+        3074,
+        script="""
+            set appendonly no; servers 2; clients log; name master0 =m; send m SAVE; copy-folder m; burst 60 20; wait 30
+            freeze m; send node1 CLIENT KILL TYPE master; wait 30; cut-power m; put-back m data
+        """,
+    ),
 ]
