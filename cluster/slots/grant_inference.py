@@ -44,9 +44,21 @@ class GrantInference:
     def has_source_kept(self, age_ms: int) -> bool:
         return self._is_claimed and age_ms > self._ctx.doubt_ms
 
+    def orphans(self) -> int:
+        """Return the slots that no node claims, although another master claims the rest of the import.
+
+        Suppose that replica B1 saves during an import, and that its master B finishes it and passes one slot on. If B1
+        takes over with that snapshot, the claim to this one slot must not cost the only keys of all the others.
+        """
+        return 0 if self._is_source_durable() else self._ctx.owners.unclaimed(self._slots)
+
+    def _is_source_durable(self) -> bool:
+        source = self._ctx.owners.master_of(self._peer)
+        return source is not None and source.rules.is_durable
+
     def has_source_given(self, age_ms: int) -> bool:
         """Return whether the slots have been without a claim for long enough. A durable source always sends RESUME."""
         source = self._ctx.owners.master_of(self._peer)
-        if self._is_claimed or (source is not None and source.rules.is_durable):
+        if self._is_claimed or self._is_source_durable():
             return False
         return age_ms > (self._ctx.doubt_ms if source is not None and source.is_hashslot else UNCLAIMED_MS)

@@ -227,6 +227,8 @@ class Import(Job):
         elif self._inference.is_source_down():
             self._entered()
         elif self._inference.has_source_kept(self._age_ms()):
+            if orphans := self._inference.orphans():
+                self._ctx.owners.take(orphans, self.entry.peer)
             self._spare_own_slots("The source has kept the slots")
         elif self._inference.has_source_given(self._age_ms()):
             self._claim()

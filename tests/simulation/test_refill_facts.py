@@ -10,11 +10,11 @@ import trio
 from cluster.node.data_set.refill.starting_master import Refill
 from cluster.node.peer_commands import PeerConnection
 from cluster.simulation.machines.node import DIR, PORT, Node
-from cluster.simulation.script import perform
-from cluster.simulation.world import World
+from cluster.simulation.script import Script, perform, run, steps_in
 from cluster.store.recovery import sidecars
 from cluster.store.recovery.start_plan import UNFINISHED_MAX
 from cluster.store.replication.refill import ABSENT_MS
+from tests.simulation.mutations import MUTATIONS
 from tests.simulation.test_refill import LIMIT_MS, REFILLED, SLOT, Shard
 from tests.support.simulated import numbers_on
 
@@ -104,17 +104,11 @@ def test_copy_of_a_directory_on_another_host_serves_its_own_data(original: str) 
     assert numbers_on(copy, SLOT) == [0]
 
 
-def test_replica_that_waits_on_a_dead_connection_refills_a_master_that_needs_its_call() -> None:
-    steps = """
-        set appendonly no; servers 2; clients log; name master0 =m; send m SAVE; copy-folder m; burst 60 20; wait 30
-        writes off; wait 30; freeze m; send node1 CLIENT KILL TYPE master; wait 30; cut-power m; put-back m data
-        start m; until m serving
-    """
-    world = World(1)
+@pytest.mark.parametrize("name", ["dead-link-hides-replica", "takeover-hides-replica"])
+def test_master_gets_the_best_copy_after_a_power_cut_or_a_stale_takeover(name: str) -> None:
+    (row,) = [each for each in MUTATIONS if each.name == name]
 
-    perform(world, steps)
-
-    assert world.nodes[0].server.data.refill.source is not None
+    run(Script(row.seed, steps_in(row.script), {"compatible_with": "redis-7.0"}))
 
 
 # The master records who is stale ------------------------------------------------------------------------------------

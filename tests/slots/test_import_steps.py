@@ -11,6 +11,7 @@ from cluster.slots.grant_inference import UNCLAIMED_MS
 from cluster.slots.imports import FRESH_MS, Import, State
 from cluster.slots.ledger import Ledger, Peer, Phase
 from cluster.slots.migration_context import ACK_MS
+from cluster.slots.shard_rules import DURABLE, ORDINARY
 from tests.slots.job_harness import JobHarness
 from tests.slots.migration_harness import DOUBT_MS, PEER, SILENCE_MS, SLOTS, TIMEOUT_MS
 
@@ -319,6 +320,16 @@ def test_denied_import_gives_up_its_slots_only_once_they_are_empty(keys, has_onl
     bench.job.resume(bench.new_link())
 
     assert ([bench.trace() for _ in effects], bench.owners.own) == (effects, own)
+
+
+@pytest.mark.parametrize(("rules", "own"), [(ORDINARY, SLOTS & ~HALF), (DURABLE, 0)])
+def test_import_in_doubt_takes_the_slots_that_nobody_claims_and_drops_only_the_others(rules: Any, own: int) -> None:
+    bench = found(Phase.COMPLETE)
+    bench.owners.of_peer = HALF
+    bench.owners.master = bench.owners.master._replace(rules=rules)
+
+    assert [bench.step(), bench.step(DOUBT_MS + 1)] == [State.IN_DOUBT, State.DELETING]
+    assert (bench.owners.own, bench.job.entry.slots) == (own, SLOTS & ~own)
 
 
 @pytest.mark.parametrize(("of_peer", "result"), [(SLOTS, State.DELETING), (0, State.CLAIMED)])

@@ -72,6 +72,13 @@ class SlotOwners:
                     bits |= node.slot_bits
         return slots & bits & ~state.not_claimed
 
+    def unclaimed(self, slots: int) -> int:
+        """Return those of the slots that no node claims, whether of this shard or of another."""
+        state = self._ctx.state
+        for node in state.nodes.values():
+            slots &= ~node.slot_bits | state.not_claimed
+        return slots
+
     def is_claimed_by_former_master(self, slots: int) -> bool:
         """Return whether a master that this one has replaced claims all these slots.
 

@@ -49,3 +49,11 @@ def test_replica_accepts_its_masters_new_claim_to_a_migrated_slot_despite_an_old
     bench.hear(master, MessageType.PING, slots=slots_to_bitmap([5, 6]), config_epoch=3)
 
     assert bench.state.owners[5] is master
+
+
+def test_slot_is_unclaimed_without_an_owner_or_if_its_owner_has_given_it_up() -> None:
+    bench = EngineHarness()
+    bench.peer("a", slots=[1, 2], epoch=1)
+    bench.state.not_claimed = 1 << 2
+
+    assert SlotOwners(bench.engine.context).unclaimed(0b0111) == 0b0101

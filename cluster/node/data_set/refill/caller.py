@@ -16,6 +16,7 @@ import trio
 from cluster.base import clock
 from cluster.base.settings import encode_text
 from cluster.node.peer_commands import PeerConnection
+from cluster.store.replication.effects import SendToMaster
 from cluster.store.replication.master_connection import announced_port
 from cluster.store.replication.refill import ANSWER_MS
 from cluster.store.replication.state import LinkState
@@ -46,6 +47,8 @@ class Caller:
         is_due = now_ms >= max(self._next_call_ms, state.link_last_io_ms + UNANSWERED_MS)
         if is_due and self.awaits_master and state.master_host is not None and server.data.may_refill_master():
             self._next_call_ms = now_ms + CALL_MS
+            if not state.link_up:  # A master ignores an empty line, but a rebooted machine resets the connection.
+                server.replication.perform([SendToMaster(b"\n")])
             server.nursery.start_soon(self._call, state.master_host, state.master_port)
 
     async def _call(self, host: str, port: int) -> None:
@@ -55,5 +58,6 @@ class Caller:
             greeting += [b"ip-address", encode_text(settings.replica_announce_ip)]
         greeting += [b"capa", b"eof", b"capa", b"psync2"]  # A master does not refill from a tool that lacks these.
         with trio.move_on_after(ANSWER_MS / 1000), contextlib.suppress(OSError):
-            with await PeerConnection.open(server, host, port, uses_tls=settings.tls_replication) as connection:
+            connection = await PeerConnection.open(server, host, port, uses_tls=settings.tls_replication)
+            with connection:
                 await connection.ask(greeting)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from cluster.base.resp.info_text import info_line
+from cluster.slots.ranges import bits_to_ranges
 from cluster.store.replication.state import ALTERED
 
 if TYPE_CHECKING:
@@ -29,6 +30,24 @@ def offers_data(server: Server) -> bool:
     return is_of_master and (is_complete or server.loader.is_loading)
 
 
+def may_deliver(server: Server) -> bool:
+    """Return whether a master may refill from this node. A master of a cluster offers its data to its predecessor."""
+    return offers_data(server) or _is_cluster_master(server)
+
+
+def _is_cluster_master(server: Server) -> bool:
+    return server.cluster is not None and server.cluster.myself.is_master and server.cluster.rules.can_lose_data
+
+
+def _claims(server: Server) -> str:
+    """Return a word for each owner of slots: its config epoch and the ranges that it claims, separated by commas."""
+    cluster = server.cluster
+    if cluster is None or not _is_cluster_master(server):
+        return ""
+    claims = [(node.config_epoch, node.slot_bits & ~cluster.not_claimed) for node in cluster.nodes.values()]
+    return " ".join(",".join(map(str, [epoch, *bits_to_ranges(slots)])) for epoch, slots in claims if slots)
+
+
 def status(server: Server) -> str:
     """Return the fields that ``parse_report`` reads."""
     replication, myself = server.replication, server.cluster and server.cluster.myself
@@ -50,10 +69,11 @@ def status(server: Server) -> str:
         "master_link_status": "up" if is_linked else "down",
         "busy": int(server.scripting.is_busy),
         "replica_history": history or "",
-        "offer": int(offers_data(server)),
+        "offer": int(may_deliver(server)),
         "has_keys": int(replication.has_keys()),
         "data_bytes": min(data_bytes, server.settings.maxmemory or data_bytes),
         "node_id": myself.node_id if myself else "",
         "master_id": myself.master.node_id if myself and myself.master else "",
+        "claims": _claims(server),
     }
     return "".join(info_line(name, value) for name, value in fields.items())

@@ -15,6 +15,7 @@ import functools
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
+import attrs
 import trio
 
 from cluster.base import clock
@@ -107,8 +108,10 @@ class Refill:
             serve()
         elif not self._has_questions(plan):
             return False
-        node_id, timeout_ms = cluster.myself.node_id if cluster else "", server.settings.cluster_node_timeout
-        master = Master(files, replicas.streams, node_id, timeout_ms, replicas.was_monitored)
+        master = Master(files, replicas.streams, "", server.settings.cluster_node_timeout, replicas.was_monitored)
+        if cluster is not None:
+            me = cluster.myself
+            master = attrs.evolve(master, node_id=me.node_id, config_epoch=me.config_epoch, slot_bits=me.slot_bits)
         search = Search(master, clock.monotonic_ms())
         self._is_searching = True
         server.loader.begin_loading(0)

@@ -8,10 +8,11 @@ import pytest
 
 from cluster.base import clock
 from cluster.node.data_set.refill.caller import CALL_MS, UNANSWERED_MS
+from cluster.store.replication.effects import SendToMaster
 from cluster.store.replication.refill import ANSWER_MS
 from cluster.store.replication.state import LinkState
 from tests.node.data_set.harness import DURABLE, LIKE_REDIS, NO_KEYS, REPLICA, Home
-from tests.support.situations import Facts, rows
+from tests.support.situations import Facts, calls_of, rows
 
 GREETING = REPLICA | {
     "replication.state.data_source": "10.0.0.7:7",
@@ -53,6 +54,15 @@ def test_replica_that_may_refill_calls_once_a_second_while_its_link_is_unanswere
     home.create(GREETING, facts, keys="k")
 
     assert calls_after(home, UNANSWERED_MS - 1, 1, CALL_MS - 1, 1) == ([0, 1, 1, 2] if calls else [0] * 4)
+
+
+@pytest.mark.parametrize(("facts", "count"), [({}, 1), (LINKED | {"replication.is_link_retransmitting()": True}, 0)])
+def test_unanswered_link_gets_an_empty_line_only_before_its_stream(home: Home, facts: Facts, count: int) -> None:
+    performed = calls_of(home.create(GREETING, facts, keys="k"), "replication.perform")
+
+    calls_after(home, UNANSWERED_MS)
+
+    assert performed == [("perform", [SendToMaster(b"\n")])] * count
 
 
 def test_replica_in_a_cluster_does_not_call(home: Home) -> None:

@@ -72,3 +72,15 @@ def test_refill_status_in_a_cluster_names_both_nodes_and_offers_no_data_of_anoth
     assert found.has_keys and not found.can_deliver
     server.settings.maxmemory = 999
     assert report(home, maxmemory=999).can_deliver
+
+
+def test_refill_status_of_a_master_in_a_cluster_offers_its_data_and_names_the_claims_that_it_knows(home: Home) -> None:
+    home.create(keys="k")
+    cluster = home.join()
+    cluster.peer("a", slots=[0, 1, 2, 4], epoch=7)
+    cluster.state.not_claimed = 1 << 2
+
+    found = report(home)
+
+    assert (found.is_master, found.is_offered, found.claims) == (True, True, ((7, 0b10011),))
+    assert not home.server.data.may_refill_master()

@@ -244,4 +244,36 @@ MUTATIONS = [
             freeze m; send node1 CLIENT KILL TYPE master; wait 30; cut-power m; put-back m data
         """,
     ),
+    Mutation(
+        "takeover-hides-replica",
+        "cluster/store/replication/refill.py",
+        "        return slots != 0",
+        "        return False",
+        "an empty master whose epoch beats a takeover erases the promoted replica",
+        "dense-atomic-migrations",
+        3023,
+        script="""
+            set appendonly no; set save ''; cluster 2 1; clients log; name node0 =m; name replica-of-m =r; burst 60 20
+            wait 60; writes off; partition r; send m CLUSTER BUMPEPOCH; wait 20; send node1 CLUSTER BUMPEPOCH; wait 20
+            send m CLUSTER BUMPEPOCH; kill m; send r CLUSTER FAILOVER TAKEOVER; kill node1; repair-network; wait 1100
+            start m; wait 300
+        """,
+    ),
+    Mutation(
+        "moved-slot-drops-import",
+        "cluster/slots/imports.py",
+        "if orphans := self._inference.orphans():",
+        "if orphans := 0:",
+        "a master with files from an import drops the keys of all its slots, although only one has another owner",
+        "dense-atomic-migrations",
+        3010,
+        script="""
+            set failover-behavior default; set appendonly no; set save ''; set cluster-allow-replica-migration no
+            cluster 2 2; clients log two-writers; call-operator; burst 60 20; wait 52; migrate node0 every-slot
+            until-move export:granted 500; name source =s; name target =m; name replica-of-m =r; wait 4; send r SAVE
+            lose-unsynced r; until-move end 3000; burst 60 20; wait 59; migrate s slot2; until-move end 3000
+            send m CLIENT PAUSE 1000; start r; until r ready; wait 0; kill m; send r CLUSTER FAILOVER TAKEOVER
+            burst 1500 200
+        """,
+    ),
 ]
