@@ -104,8 +104,8 @@ def test_copy_of_a_directory_on_another_host_serves_its_own_data(original: str) 
     assert numbers_on(copy, SLOT) == [0]
 
 
-@pytest.mark.parametrize("name", ["dead-link-hides-replica", "takeover-hides-replica"])
-def test_master_gets_the_best_copy_after_a_power_cut_or_a_stale_takeover(name: str) -> None:
+@pytest.mark.parametrize("name", ["dead-link-hides-replica", "takeover-hides-replica", "shared-record-lacks-master"])
+def test_master_refills_in_the_script_of_a_mutation_that_would_hide_its_replica(name: str) -> None:
     (row,) = [each for each in MUTATIONS if each.name == name]
 
     run(Script(row.seed, steps_in(row.script), {"compatible_with": "redis-7.0"}))

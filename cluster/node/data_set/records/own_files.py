@@ -21,7 +21,7 @@ from cluster.store.persistence.aof_adapter import AofState
 from cluster.store.persistence.snapshot import SAVE_FIELD
 from cluster.store.persistence.snapshot_head import SnapshotHead, read_head
 from cluster.store.recovery import sidecars
-from cluster.store.recovery.file_records import NO_CONTENT, NONE, Ending, FileRecord
+from cluster.store.recovery.file_records import NO_CONTENT, NONE, Ending, FileRecord, parse_record
 from cluster.store.recovery.start_plan import Survey, present_record
 from cluster.store.replication.data_files import NO_FILES, DataFiles, Provenance
 from cluster.store.replication.history import parse_span
@@ -155,10 +155,27 @@ class OwnFiles:
 
         A snapshot that a replica has put into a shared directory keeps its record, or it would look like a backup.
         """
+        self._enter_shared_record()
         is_due = not self._is_on_disk and self._server.saving.path() == self._snapshot_path
         if is_due and not self.was_snapshot_replaced():
             self._has_begun_save = True
             self._create(self._record)
+
+    def _enter_shared_record(self) -> None:
+        """Name this master in a record that another server in its directory has written, and keep the rest.
+
+        Otherwise a master that crashes between the rename of its snapshot and the update of the record would take that
+        snapshot for a backup, and would not refill.
+        """
+        server, own = self._server, self._record
+        if not self._is_adopted or server.replication.state.is_replica or server.saving.path() != self._snapshot_path:
+            return
+        found = parse_record(sidecars.FILES.read(self._base))
+        if found is not None and found.run_id not in (own.run_id, NONE):
+            if self._is_later_save(found):
+                found = found.with_snapshot(content_digest([self._snapshot_path]))
+            record = found._replace(run_id=server.run_id, save_number=own.save_number)
+            sidecars.FILES.write(self._base, record, fsync=True)
 
     def before_aof(self) -> None:
         """Write the record before an AOF that CONFIG SET has turned on. Without one, a start would not refill."""
@@ -236,9 +253,9 @@ class OwnFiles:
 
     # The files ----------------------------------------------------------------------------------------------
 
-    def _is_later_save(self) -> bool:
+    def _is_later_save(self, record: FileRecord | None = None) -> bool:
         try:
-            return self._record.saves_until(save_of(read_head(self._snapshot_path))) > 0
+            return (record or self._record).saves_until(save_of(read_head(self._snapshot_path))) > 0
         except OSError:
             return False
 

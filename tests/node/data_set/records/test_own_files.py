@@ -6,6 +6,7 @@ import pytest
 
 from cluster.gossip.state import Backup
 from cluster.node.data_set.records.file_digests import aof_paths, content_digest
+from cluster.store.persistence.snapshot import SAVE_FIELD
 from cluster.store.recovery import sidecars
 from cluster.store.recovery.file_records import NO_CONTENT, NONE, Ending, FileRecord, parse_record
 from cluster.store.recovery.start_plan import Survey
@@ -287,3 +288,27 @@ def test_recorded_end_of_an_aof_without_a_completed_fsync_is_the_beginning_of_it
         server.data.own_files.tick()
 
     assert record(home).synced_aof_end == "1.1.0"
+
+
+@pytest.mark.parametrize(("facts", "is_entered"), [({}, True), (REPLICA, False)], ids=rows)
+def test_master_names_itself_in_the_record_of_a_shared_directory_before_it_saves(
+    home: Home, facts: Facts, is_entered: bool
+) -> None:
+    files = master(home)
+    own, theirs = record(home), FileRecord("other", 7, "digest", data_source="10.0.0.7:7")
+    sidecars.FILES.write(f"{home.path}/dump.rdb", theirs)
+    given(home.server, facts)
+
+    files.before_save()
+
+    assert record(home) == (theirs._replace(run_id=own.run_id, save_number=own.save_number) if is_entered else theirs)
+
+
+def test_shared_record_gets_the_digest_of_a_save_that_the_other_server_has_not_recorded_yet(home: Home) -> None:
+    files = master(home)
+    (home.path / "dump.rdb").write_bytes(snapshot("k", {SAVE_FIELD: "other 8"}))
+    sidecars.FILES.write(f"{home.path}/dump.rdb", FileRecord("other", 7, "digest"))
+
+    files.before_save()
+
+    assert (record(home).run_id, record(home).snapshot) == (home.server.run_id, digest(home))

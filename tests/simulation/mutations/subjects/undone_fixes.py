@@ -276,4 +276,17 @@ MUTATIONS = [
             burst 1500 200
         """,
     ),
+    Mutation(
+        "shared-record-lacks-master",
+        _OWN_FILES,
+        "        self._enter_shared_record()\n",
+        "",
+        "a master that crashes right after a save in its replica's directory takes its own snapshot for a backup",
+        "dense-restarts",
+        386,
+        script="""
+            set appendonly no; servers 2 one-directory; clients log; name node0 =m; crash-later m 8 process
+            burst 30 15; send m BGSAVE; until m no-child 200
+        """,
+    ),
 ]
