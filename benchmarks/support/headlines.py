@@ -15,11 +15,15 @@ SHOWN: Final = (
     ("write pause after `kill -9` of a master without an AOF, with fast failover", "full-load", "pause, SIGKILL"),
     ("time to create a cluster of six nodes", "cluster-life", "create"),
     ("time to rebalance a million keys from three masters to four", "cluster-life", "rebalance"),
-    ("time to restore them from a backup (Valkey restarts from the files)", "cluster-life", "restore"),
+    ("time to restore a backup of a million keys (Valkey restarts from its files)", "cluster-life", "restore"),
     ("CPU time per pipelined request on a busy master with AOF, ACL and TLS", "production", "production, master"),
-    ("the same with the build of `make six-node`", "production", "production, mixed build, master"),
+    ("CPU time for the same request with the mixed build", "production", "production, mixed build, master"),
     ("CPU time per request on a nearly idle master", "sparse-load", "sparse load, master"),
-    ("median latency of a `GET` beside batch clients", "latency", "`GET` beside batch clients, median"),
+    (
+        "median latency of a `GET` while other clients send long pipelines",
+        "latency",
+        "`GET` beside batch clients, median",
+    ),
     (
         "median latency of a durable write (Valkey with `appendfsync always` and `WAIT 1`)",
         "latency",
