@@ -19,7 +19,7 @@ KEEP_DAYS = 7
 LOCAL_HOSTS = ("127.0.0.1", "localhost")
 _CONTACT = "<host:port> or <host> <port>"
 TLS_VALUES = {
-    "--sni": ("HOST", "server name to ask for and expect (default: the host name)"),
+    "--sni": ("HOST", "server name to request, and to expect in certificates (default: the host name)"),
     "--cacert": ("FILE", "CA certificate used to verify the nodes"),
     "--cacertdir": ("DIR", "directory of CA certificates (default: the system's)"),
     "--cert": ("FILE", "client certificate"),
@@ -105,7 +105,9 @@ def common_options(*, connects: bool = True) -> argparse.ArgumentParser:
     general.add_argument(
         "-y", "--yes", action="store_true", help="accept the plan without asking (REDISCLI_CLUSTER_YES=1)"
     )
-    general.add_argument("--verbose", action="store_true", help="print details, and redis-cli's lines on a terminal")
+    general.add_argument(
+        "--verbose", action="store_true", help="print details, and use redis-cli's output format even on a terminal"
+    )
     general.add_argument("--no-hints", action="store_true", help="do not suggest next steps")
     group = parser.add_argument_group("connecting")
 
@@ -190,7 +192,7 @@ def _rebalance_options(parser: argparse.ArgumentParser) -> None:
         "--weight", nargs="+", action="extend", metavar="NODE=W", help="weight of a master (default 1; 0 empties it)"
     )
     parser.add_argument(
-        "--threshold", type=float, default=2.0, metavar="PERCENT", help="ignore smaller imbalances (default 2)"
+        "--threshold", type=float, default=2.0, metavar="PERCENT", help="ignore imbalances below this (default 2)"
     )
     parser.add_argument(
         "--by", choices=("slots", "keys", "memory", "requests"), default="slots", help="what to balance (default slots)"
@@ -204,7 +206,11 @@ def _del_node_options(parser: argparse.ArgumentParser) -> None:
 
 
 def _switchover_options(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--spread", action="store_true", help="even out the masters over zones, or else over hosts")
+    parser.add_argument(
+        "--spread",
+        action="store_true",
+        help="spread the masters evenly over the zones or, without zones, over the hosts",
+    )
 
 
 def _shrink_options(parser: argparse.ArgumentParser) -> None:
@@ -227,7 +233,10 @@ def _add_node_options(parser: argparse.ArgumentParser) -> None:
 def _doctor_options(parser: argparse.ArgumentParser) -> None:
     text = f"fail if a certificate expires within N days (default {CERTIFICATE_DAYS})"
     parser.add_argument("--certificate-days", type=int, default=CERTIFICATE_DAYS, metavar="N", help=text)
-    text = "fail if backup --follow has no recent restore point in DIR; for Redis and Valkey, whose nodes cannot tell"
+    text = (
+        "fail if backup --follow has not recently recorded a restore point in DIR. Only Redis and Valkey need this "
+        "option, because Hashslot nodes report the age of the last restore point themselves"
+    )
     parser.add_argument("--backup", metavar="DIR", help=text)
 
 
@@ -236,7 +245,11 @@ def _backup_options(parser: argparse.ArgumentParser) -> None:
     text = f"with --follow: how far back a restore can go (default {KEEP_DAYS})"
     parser.add_argument("--keep-days", type=float, metavar="DAYS", help=text)
     parser.add_argument("--keep", type=int, metavar="N", help="save into a new subdirectory of DIR and keep the last N")
-    parser.add_argument("--allow-shrink", action="store_true", help="let --keep delete backups with far more keys")
+    parser.add_argument(
+        "--allow-shrink",
+        action="store_true",
+        help="let --keep delete old backups even if the new one has far fewer keys",
+    )
     parser.add_argument("--pause", type=int, metavar="MS", help="maximum write pause (default 80)")
     parser.add_argument("--no-users", action="store_true", help="do not save users")
 
@@ -255,7 +268,7 @@ def _hotkeys_options(parser: argparse.ArgumentParser) -> None:
     add("--duration", type=int, default=5, metavar="SECONDS", help="how long to sample (default 5)")
     add("--count", type=int, default=10, metavar="N", help="keys to list, at most 64 (default 10)")
     add("--by", choices=("cpu", "net"), default="cpu", help="rank by CPU time or network bytes (default cpu)")
-    add("--replace", action="store_true", help="discard the results of an earlier, stopped tracking")
+    add("--replace", action="store_true", help="discard the results that an earlier HOTKEYS session has left")
 
 
 def _ranking_options(parser: argparse.ArgumentParser) -> None:
@@ -272,8 +285,13 @@ def _shutdown_options(parser: argparse.ArgumentParser) -> None:
 def _rolling_restart_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--command", dest="shell_command", default="", metavar="TEXT", help="shell command that restarts one node")
-    add("--continue", dest="continues", action="store_true", help="continue a run that has stopped in a terminal here")
-    add("--resume", metavar="STATE", help="for scripts: continue the run that has printed this value")
+    add(
+        "--continue",
+        dest="continues",
+        action="store_true",
+        help="continue an unfinished run that was started from a terminal on this machine",
+    )
+    add("--resume", metavar="STATE", help="for scripts: continue an unfinished run, from the STATE that it printed")
     add("--wait", type=int, default=600, metavar="SECONDS", help="time for a node to return and sync (default 600)")
     add("--allow-unsaved", action="store_true", help="restart even if that undoes changes to settings or users")
 
@@ -282,7 +300,7 @@ def _hand_over_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--allow-differences",
         action="store_true",
-        help="accept other users, settings and commands, and too little memory",
+        help="continue even if a new node has different users or settings, lacks commands, or has too little memory",
     )
     parser.add_argument("--simulate", action="store_true", help="only run the checks, and show the plan")
 
@@ -294,9 +312,13 @@ def _copy_config_options(parser: argparse.ArgumentParser) -> None:
 
 def _restore_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
-    add("--at", metavar="TIME", help="from backup --follow: a time such as 2027-01-31T14:04:59Z, or latest")
-    add("--list", action="store_true", help="with only DIR: show the periods that --at can restore")
-    text = "with --list: show the last point before each use of a command or key; repeatable"
+    add(
+        "--at",
+        metavar="TIME",
+        help="if backup --follow wrote DIR: the time to restore, such as 2027-01-31T14:04:59Z, or latest",
+    )
+    add("--list", action="store_true", help="show the periods that --at can restore; takes DIR and no address")
+    text = "with --list: show the last restore point before each use of this command or key; repeatable"
     add("--find", action="append", default=[], metavar="WORD", help=text)
     add("--slots", metavar="SLOTS", help="only the keys of slots such as 0-99,120")
     add("--match", action="append", default=[], metavar="PATTERN", help="only keys that match, as in SCAN; repeatable")
@@ -306,12 +328,24 @@ def _restore_options(parser: argparse.ArgumentParser) -> None:
     mode.add_argument(
         "--replace", action="store_true", help="first delete the target's keys: all, or those of --slots and --match"
     )
-    add("--offline", action="store_true", help="with DIR FILE: make a stopped node and its replicas start from FILE")
-    add("--dbfilename", metavar="NAME", help="with --offline: the node's snapshot, if it is not dump.rdb")
+    add(
+        "--offline",
+        action="store_true",
+        help="make a stopped node and its replicas start from FILE; takes the node's DIR and FILE, and no address",
+    )
+    add("--dbfilename", metavar="NAME", help="with --offline: file name of the node's snapshot (default dump.rdb)")
     add("--skip-unreadable", action="store_true", help="report and skip corrupt files and values that cannot be loaded")
-    add("--check", action="store_true", help="only verify, and show the plan; without an address, only the files")
+    add(
+        "--check",
+        action="store_true",
+        help="only run the checks, and show the plan; without an address, only verify the files",
+    )
     users = parser.add_mutually_exclusive_group()
-    users.add_argument("--users", action="store_true", help="create the users that the target lacks, even deleted ones")
+    users.add_argument(
+        "--users",
+        action="store_true",
+        help="create the users that the target lacks, even if they may have been deleted on purpose",
+    )
     users.add_argument("--no-users", action="store_true", help="do not create users")
 
 
@@ -334,7 +368,11 @@ def _import_options(parser: argparse.ArgumentParser) -> None:
     add("--copy", action="store_true", help="no effect: the source always keeps its keys")
     add("--replace", action="store_true", help="overwrite keys that have a different value on the target")
     _source_login_options(parser)
-    add("--all-databases", action="store_true", help="import every database of a single server under its number")
+    add(
+        "--all-databases",
+        action="store_true",
+        help="import each database of a standalone source into the database of the same number",
+    )
     add("--no-functions", action="store_true", help="do not import function libraries")
     add("--timeout", type=int, default=60_000, metavar="MS", help="timeout for each reply (default 60000)")
 
@@ -347,9 +385,11 @@ def _call_options(parser: argparse.ArgumentParser) -> None:
 def _watch_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--web", action="store_true", help="show it in a browser instead of this terminal")
     parser.add_argument(
-        "--bind", default="127.0.0.1", metavar="HOST", help="listen here with --web (default 127.0.0.1)"
+        "--bind", default="127.0.0.1", metavar="HOST", help="with --web: address to listen on (default 127.0.0.1)"
     )
-    parser.add_argument("--port", type=int, default=8000, metavar="N", help="on this port with --web (default 8000)")
+    parser.add_argument(
+        "--port", type=int, default=8000, metavar="N", help="with --web: port to listen on (default 8000)"
+    )
 
 
 def _local_options(parser: argparse.ArgumentParser) -> None:
@@ -369,8 +409,8 @@ def _set_options(parser: argparse.ArgumentParser) -> None:
     kinds = parser.add_mutually_exclusive_group()
     for kind, text in (
         ("cluster", "a cluster (default)"),
-        ("sentinel", "with Sentinels"),
-        ("shard", "one durable shard with plain ports"),
+        ("sentinel", "a master with replicas and Sentinels"),
+        ("shard", "one durable shard, whose nodes also have a plain port: a port for standalone clients"),
         ("single", "one server"),
     ):
         kinds.add_argument(f"--{kind}", dest="kind", action="store_const", const=kind, help=text)
@@ -378,22 +418,36 @@ def _set_options(parser: argparse.ArgumentParser) -> None:
     add("--masters", type=int, metavar="N", help="masters of the cluster (default 3)")
     add("--replicas", type=int, metavar="N", help="replicas per master (default 1; 2 with --sentinel and --shard)")
     add("--sentinels", type=int, metavar="N", help="Sentinels (default 3)")
-    add("--service-name", metavar="NAME", help="name of the master at the Sentinels (default mymaster)")
+    add("--service-name", metavar="NAME", help="name by which Sentinels know the master (default mymaster)")
     add("--sentinel-port", type=int, metavar="N", help="first port of the Sentinels (default: after the replicas)")
     add("--sentinel-password", metavar="PASSWORD", help="password of the Sentinels")
     add("--plain-port", type=int, metavar="N", help="with --shard: first plain port (default: after the replicas)")
     add("-a", "--pass", "--password", dest="password", help="password of masters and replicas")
-    add("--user", dest="username", metavar="NAME", help="the user who has that password")
+    add("--user", dest="username", metavar="NAME", help="the ACL user who has the password of --password")
     add("--tls", action="store_const", const=True, help="encrypt all connections, with new certificates")
     add("--unix-socket", action="store_const", const=True, help="with --single: REDIS_URL names a Unix socket")
     add("--server", metavar="PROGRAM", help="hashslot (default), redis-server, valkey-server or a path")
     add("--version", help="compatibility mode: redis-7.0 (default), redis-8.0 or valkey-9.1")
-    add("--strict", action="store_const", const=True, help="refuse the commands and options that this version lacks")
+    add(
+        "--strict",
+        action="store_const",
+        const=True,
+        help="refuse the commands and options that the real server of --version lacks",
+    )
     add("--failover-behavior", metavar="NAME", help="hashslot (default in a cluster), no-handover or redis")
-    add("--control-port", type=int, metavar="N", help="port that takes these commands as RESP (default: a free one)")
-    add("--bind", metavar="IP", help="listen here, not on 127.0.0.1; beyond loopback it needs --password")
+    add(
+        "--control-port",
+        type=int,
+        metavar="N",
+        help="port that accepts commands such as kill and heal from a Redis client (default: a free port)",
+    )
+    add(
+        "--bind",
+        metavar="IP",
+        help="address to listen on (default 127.0.0.1); an address other than loopback needs --password",
+    )
     add("--announce", metavar="HOST", help="address that the servers give to clients; needed with --bind 0.0.0.0")
-    add("--directory", metavar="DIR", help="keep the data here at the end (default: it is deleted)")
+    add("--directory", metavar="DIR", help="keep the data in DIR after the servers stop (default: delete it)")
     add("--set", action="append", metavar="NAME=VALUE", help="a directive of redis.conf for all servers")
     parser.set_defaults(no_auth_warning=True)
 
@@ -406,9 +460,14 @@ _BY_KEY = _option("--key", "choose the node by a key that it holds", dest="node_
 _STOPPED_BY_KEY = _option(
     "--key", "choose the master of this key, preferring a killed or paused one", dest="node_of", metavar="KEY"
 )
-_UNNOTICED = _option("--unnoticed", "let the other nodes detect it by timeout", dest="noticed", action="store_false")
-_NOTICED = _option("--noticed", "tell the others at once, so that a replica takes over", action="store_true")
-_REAL = _option("--real", "kill the master, and wait until the others find out", action="store_true")
+_UNNOTICED = _option(
+    "--unnoticed",
+    "do not tell the other nodes, so that they detect the fault by timeout",
+    dest="noticed",
+    action="store_false",
+)
+_NOTICED = _option("--noticed", "tell the other nodes at once, so that a replica takes over", action="store_true")
+_REAL = _option("--real", "kill the master, and wait until the other nodes detect that", action="store_true")
 _TO = _option("--to", "target master", metavar="NODE")
 _AGAIN = _option("--back-and-forth", "keep moving it until 'heal'", action="store_true")
 _NEXT = (
@@ -436,9 +495,10 @@ COMMANDS: dict[str, Command] = {
         "create --replicas 1 127.0.0.1:7000 127.0.0.1:7001 127.0.0.1:7002 127.0.0.1:7003 127.0.0.1:7004 127.0.0.1:7005",
         _create_options,
         at_least=1,
-        more="The nodes must run in cluster mode, have no keys or slots, and know only each other. A cluster needs\n"
-        "three masters, except that with --replicas 2 or more, one or two are enough and their shards get\n"
-        "durable-writes yes. Where possible, replicas are placed on different hosts from their masters.",
+        more="The nodes must run in cluster mode, have no keys or slots, and know only each other. Where\n"
+        "possible, replicas are placed on different hosts from their masters.\n"
+        "A cluster normally needs three masters. With --replicas 2 or more, you can also create one with only one\n"
+        "or two masters. Its shards then get durable-writes yes, so that each shard elects its own master.",
     ),
     "check": Command(
         _CONTACT, "check that every slot is covered and all nodes agree", "check 127.0.0.1:7000", _owners_option
@@ -474,15 +534,16 @@ COMMANDS: dict[str, Command] = {
         more="In addition to what check finds, this reports masters without replicas, replicas that lag or share\n"
         "their master's host, suspected nodes, clients that hold much memory, settings that a restart would undo,\n"
         "and differences in settings, member lists, users, functions and versions.\n"
-        "Whatever refuses clients now is an error. On a standalone server of Hashslot, it examines only such\n"
-        "refusals, safety snapshots, saves and memory.",
+        "Any problem that currently makes a node refuse its clients is an error.\n"
+        "On a standalone Hashslot server, doctor examines only such refusals, saves, memory and safety snapshots\n"
+        "(the files that a server writes before it discards keys that no other node is known to have).",
     ),
     "config": Command(
         "get host:port pattern ... | set host:port name value ...",
         "show settings of all nodes, or change and save them",
         "config set 127.0.0.1:7000 maxmemory 4gb maxmemory-policy allkeys-lru",
         at_least=2,
-        more="If a node refuses a value, the others get their former values back. Passwords are never shown.",
+        more="If a node refuses a value, the other nodes get their former values back. Passwords are never shown.",
     ),
     "copy-config": Command(
         "source_host:port target_host:port ...",
@@ -496,7 +557,8 @@ COMMANDS: dict[str, Command] = {
         "restart one node at a time, without losing a write or changing roles",
         """rolling-restart 10.0.0.1:7000 --command 'ssh "$HOST" systemctl restart "hashslot@$PORT"'""",
         _rolling_restart_options,
-        more="The command finds its node in the environment variables HOST, PORT, NODE_ID and NODE_HOSTNAME.",
+        more="The CLI runs the shell command of --command once for each node. The environment variables HOST, PORT,\n"
+        "NODE_ID and NODE_HOSTNAME tell that shell command which node to restart.",
     ),
     "shutdown": Command(
         _CONTACT,
@@ -590,8 +652,8 @@ COMMANDS: dict[str, Command] = {
         "promote a replica, or a master's best replica, without losing a write",
         "switchover 127.0.0.1:7003",
         _switchover_options,
-        more="It acts on the node at host:port, unless you name another one by its id or address.\n"
-        "With --spread, it shows a plan for all shards, asks, and then promotes one replica at a time.",
+        more="The command acts on the node at host:port, unless you name another node by its id or address.\n"
+        "With --spread, it shows a plan for all shards, asks for confirmation, and promotes one replica at a time.",
     ),
     "shrink": Command(
         "host:port member ...",
@@ -626,7 +688,7 @@ COMMANDS: dict[str, Command] = {
     ),
     "import": Command(
         _CONTACT,
-        "copy the keys of another server or cluster here",
+        "copy the keys of another server or cluster into this one",
         "import 127.0.0.1:7000 --from 127.0.0.1:6379",
         _import_options,
         more="The source keeps its keys, unlike with redis-cli.",
@@ -636,8 +698,8 @@ COMMANDS: dict[str, Command] = {
         "tell whether two data sets are equal, while clients write",
         "compare 127.0.0.1:6379 127.0.0.1:7000",
         _compare_options,
-        more="Each side is host:port or the URL of a cluster or a standalone server, and one can be a backup.\n"
-        "Names each key and function library that differs. The exit status is 0 only if all are equal.",
+        more="Each side is host:port or the URL of a cluster or a standalone server, and one side can be a backup.\n"
+        "The command names each key and function library that differs, and exits with 0 only if all are equal.",
     ),
     "set-timeout": Command(
         "host:port milliseconds", "set cluster-node-timeout on every node", "set-timeout 127.0.0.1:7000 5000"
@@ -649,9 +711,12 @@ COMMANDS: dict[str, Command] = {
         _call_options,
         deletes_data=True,
         at_least=2,
-        more="Within the command, a word such as --x is an option, and is refused if it is unknown. To send it, put\n"
-        "-- before the command. Words such as -1 and -c are sent, but after --cluster call, all options of\n"
-        "redis-cli are options. Before call, -x appends standard input, and -X TAG puts it in the place of TAG.",
+        more="A word that begins with two hyphens counts as an option of the CLI, even inside the Redis command, and\n"
+        "an unknown option is refused. To send such a word to the nodes, put -- before the Redis command.\n"
+        "A word with one hyphen, such as -1 or -c, is sent to the nodes. However, if you use redis-cli's spelling\n"
+        "--cluster call, every option of redis-cli counts as an option, including -c.\n"
+        "Two options, placed before call, read an argument from standard input: -x appends that argument to the\n"
+        "command, and -X TAG puts it in the place of the word TAG.",
     ),
     "run": _local(
         "-- program ...",

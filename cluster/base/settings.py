@@ -11,7 +11,8 @@ A yes/no directive is a bool, and an enumeration is a str, spelled as CONFIG GET
 when unset; bytes that are not UTF-8 are kept as surrogates, which :func:`encode_text` converts back. Lists and
 dictionaries are replaced, never changed in place, so a reader may keep a reference to one.
 
-The comment behind each field is its entry in docs/reference/directives.md; ``# --- title`` lines are its headings.
+The comment behind each field, or above it, is its entry in docs/reference/directives.md; ``# --- title`` lines are
+the headings of that page.
 """
 
 from __future__ import annotations
@@ -124,14 +125,14 @@ class Settings:
     bind: list[str] = attrs.field(
         factory=lambda: ["*", "-::*"]
     )  # addresses to listen on; a `-` prefix makes one optional
-    bind_source_addr: str = ""  # address that outgoing connections are made from, where the machine has it
+    bind_source_addr: str = ""  # source address of outgoing connections, if the machine has that address
     port: int = 6379  # TCP port for clients; 0: none
     metrics_port: int = 0  # HTTP port for /metrics, /live and /ready; 0: off; see monitoring.md
     protected_mode: bool | None = True  # refuse clients from other machines while there is no password
     tcp_backlog: int = 511  # length of the listen queue
     unixsocket: str = ""  # path of a Unix socket for clients
-    unixsocketperm: int = 0  # octal permissions of that socket; 0: set by the umask
-    unixsocketgroup: str = ""  # group of that socket
+    unixsocketperm: int = 0  # octal permissions of the Unix socket; 0: set by the umask
+    unixsocketgroup: str = ""  # group of the Unix socket
     timeout: int = 0  # seconds after which an idle client is disconnected; 0: never
     tcp_keepalive: int = 300  # seconds between TCP keepalive probes; 0: none
     socket_mark_id: int = 0  # mark of the listening sockets for policy routing (Linux)
@@ -147,10 +148,10 @@ class Settings:
     # --- TLS
     tls_port: int = 0  # TCP port for clients that use TLS; 0: none
     tls_cert_file: str = ""  # server certificate (PEM)
-    tls_key_file: str = ""  # its private key (PEM)
+    tls_key_file: str = ""  # private key of the server certificate (PEM)
     tls_key_file_pass: str = ""  # passphrase of that key
-    tls_client_cert_file: str = ""  # certificate for outgoing connections; none: tls-cert-file
-    tls_client_key_file: str = ""  # its private key
+    tls_client_cert_file: str = ""  # certificate for outgoing connections; if unset, `tls-cert-file` is used
+    tls_client_key_file: str = ""  # private key of the certificate for outgoing connections
     tls_client_key_file_pass: str = ""  # passphrase of that key
     tls_dh_params_file: str = ""  # Diffie-Hellman parameters, for clients without elliptic curves
     tls_ca_cert_file: str = ""  # file of trusted CA certificates
@@ -163,15 +164,19 @@ class Settings:
     tls_protocols: str = ""  # accepted protocol versions
     tls_ciphers: str = ""  # ciphers up to TLS 1.2
     tls_ciphersuites: str = ""  # cipher suites of TLS 1.3; see tls.md
-    tls_prefer_server_ciphers: bool = False  # the server's order of ciphers wins
+    tls_prefer_server_ciphers: bool = False  # choose the cipher by the server's order of preference, not the client's
     tls_session_caching: bool = True  # let clients resume sessions
     tls_session_cache_size: int = 20_480  # sessions kept (here always 20480)
-    tls_session_cache_timeout: int = 300  # most seconds for which a session can be resumed
+    tls_session_cache_timeout: int = 300  # maximum time in seconds for which a session can be resumed
 
     # --- General
     compatible_with: str = REDIS_7_0  # compatibility mode; see compatibility-modes.md
-    strict_compatibility: bool = False  # refuse the commands and options that the server of compatible-with lacks
-    failover_behavior: str = ""  # when roles change; cluster-members and durable shards imply hashslot
+    # refuse the commands and options that the real server named in `compatible-with` does not have
+    strict_compatibility: bool = False
+    # when a replica replaces its master. `redis`: only when Redis would. `no-handover`: also when the master cannot
+    # write to its disk or reach the other masters. `hashslot`: also at the master's shutdown, and soon after its crash.
+    # `cluster-members` and `durable-writes` imply `hashslot`
+    failover_behavior: str = ""
     extended_redis_compatibility: bool = False  # identify as Redis in HELLO, INFO and errors
     daemonize: bool = False  # run in the background; the command returns when the server is ready
     supervised: str = "no"  # tell upstart or systemd when the server is ready
@@ -182,8 +187,8 @@ class Settings:
     log_timestamp_format: str = "legacy"  # log timestamp format
     hide_user_data_from_log: bool = False  # leave keys and arguments out of the log
     syslog_enabled: bool = False  # log to the system logger as well
-    syslog_ident: str = "redis"  # name shown there
-    syslog_facility: str = "local0"  # facility used there
+    syslog_ident: str = "redis"  # program name in the system log
+    syslog_facility: str = "local0"  # facility in the system log
     crash_log_enabled: bool = True  # log a report when the process crashes
     crash_memcheck_enabled: bool = True  # test the memory as part of that report (not done here)
     use_exit_on_panic: bool = False  # exit instead of abort after a panic
@@ -191,18 +196,22 @@ class Settings:
     locale_collate: str = ""  # locale of SORT ALPHA; empty: that of the environment
     hash_seed: str = ""  # seed for the order of SCAN
     always_show_logo: bool = False  # draw the logo also when the log is not a terminal
-    set_proc_title: bool = True  # show the title below in ps
-    proc_title_template: str = "{title} {listen-addr} {server-mode}"  # what ps shows; title: the program
+    set_proc_title: bool = True  # set the process title, which `ps` shows, from `proc-title-template`
+    # the process title; `{title}` stands for the program's name
+    proc_title_template: str = "{title} {listen-addr} {server-mode}"
     disable_thp: bool = True  # turn transparent huge pages off for the process
     ignore_warnings: str = ""  # names of start-up warnings that are not fatal (no warning is fatal here)
     enable_protected_configs: str = "no"  # allow changes of dir and dbfilename: no, yes, local
     enable_debug_command: str = "no"  # allow DEBUG: no, yes, local
     enable_debug_assert: bool = False  # make expensive checks of the server itself
     enable_module_command: str = "no"  # allow MODULE: no, yes, local
-    loadmodule: list[list[bytes]] = attrs.field(factory=list)  # modules to load (here none is): path, then arguments
-    rename_command: list[tuple[bytes, bytes]] = attrs.field(factory=list)  # old and new names; empty: disabled
-    shutdown_timeout: int = 10  # seconds a shutdown waits for replicas to catch up, or to take over in a cluster
-    shutdown_on_sigint: tuple[str, ...] = ()  # options of SHUTDOWN; default: save if there are save points
+    loadmodule: list[list[bytes]] = attrs.field(factory=list)  # modules to load. Hashslot loads none
+    # gives a command another name; an empty new name disables the command
+    rename_command: list[tuple[bytes, bytes]] = attrs.field(factory=list)
+    # seconds for which a master that shuts down waits for its replicas to catch up or, in a cluster, to take over
+    shutdown_timeout: int = 10
+    # options of SHUTDOWN that apply on SIGINT; `default`: save a snapshot if there are save points
+    shutdown_on_sigint: tuple[str, ...] = ()
     shutdown_on_sigterm: tuple[str, ...] = ()  # the same for SIGTERM
 
     # --- Snapshots
@@ -213,24 +222,28 @@ class Settings:
     rdbcompression: bool = True  # compress strings in snapshots
     rdbchecksum: bool = True  # CRC64 at the end of snapshots
     rdb_version_check: str = "strict"  # relaxed: try files of newer versions (here always)
-    sanitize_dump_payload: str = "clients"  # refuse corrupt values: in RESTORE (clients), also in files (yes)
+    # where corrupt values are refused. `clients`: in RESTORE; `yes`: also in files
+    sanitize_dump_payload: str = "clients"
     dbfilename: str = "dump.rdb"  # file name of the snapshot, in dir
     rdb_del_sync_files: bool = False  # remove snapshots made only for replication
     rdb_save_incremental_fsync: bool = True  # fsync every 4 MB while saving
-    rdb_key_save_delay: int = 0  # microseconds slept per saved key (negative: one per -n keys); a test aid
+    # for tests: microseconds to sleep after each saved key; -N: one microsecond for every N keys
+    rdb_key_save_delay: int = 0
     dir: str = ""  # working directory; by default, the one the process was started in
 
     # --- Replication
     replicaof: MasterAddress | None = None  # the master to replicate
     masterauth: str = ""  # password to authenticate to the master
     masteruser: str = ""  # user for the master
-    replica_serve_stale_data: bool = True  # serve stale data while the link is down
+    replica_serve_stale_data: bool = True  # a replica serves possibly stale data while the link to its master is down
     replica_read_only: bool = True  # refuse writes on a replica
     replica_ignore_disk_write_errors: bool = False  # a replica continues when it cannot write its own files
     repl_diskless_sync: bool = True  # send snapshots to replicas straight from memory
-    repl_diskless_sync_delay: int = 5  # seconds to wait for more replicas before doing so
-    repl_diskless_sync_max_replicas: int = 0  # number of waiting replicas that ends the wait early; 0: none
-    repl_diskless_load: str = "disabled"  # load straight from the link: disabled, on-empty-db, swapdb
+    repl_diskless_sync_delay: int = 5  # seconds to wait for more replicas before a diskless sync begins
+    # a diskless sync begins without further delay once this many replicas wait; 0: no such limit
+    repl_diskless_sync_max_replicas: int = 0
+    # whether a replica loads a snapshot straight from the link, without a file: disabled, on-empty-db, swapdb
+    repl_diskless_load: str = "disabled"
     repl_ping_replica_period: int = 10  # seconds between a master's pings to its replicas
     repl_timeout: int = 60  # seconds of silence after which a replication link times out
     repl_mptcp: bool = False  # Multipath TCP to the master
@@ -239,26 +252,35 @@ class Settings:
     replica_full_sync_buffer_limit: int = 0  # bytes of the stream that a replica keeps meanwhile
     repl_disable_tcp_nodelay: bool = False  # send fewer packets at the cost of latency
     repl_backlog_size: int = 1 << 20  # bytes of the command stream kept for partial resynchronisation
-    repl_backlog_ttl: int = 3600  # seconds a master without replicas keeps it; 0: for ever
-    replica_types: str = ""  # types assumed for replicas that cannot be queried: ReJSON-RL
-    replica_priority: int = 100  # preference as a new master (lower is preferred); 0: never
-    save_lost_writes: bool = True  # save lost writes and safety snapshots; see replication.md
-    replica_announced: bool = True  # listed by Sentinel
+    repl_backlog_ttl: int = 3600  # seconds for which a master without replicas keeps the backlog; 0: for ever
+    # data types that a master assumes its Redis or Valkey replicas to support, for replicas that it cannot ask;
+    # `ReJSON-RL` stands for JSON
+    replica_types: str = ""
+    replica_priority: int = 100  # Sentinel promotes the replica with the lowest value; 0: never promote this replica
+    # save the writes that a failover loses, and write a snapshot before discarding keys that no other node is known to
+    # have; see replication.md
+    save_lost_writes: bool = True
+    replica_announced: bool = True  # let Sentinel list this replica to clients
     replica_announce_ip: str = ""  # address announced to the master
     replica_announce_port: int = 0  # port announced to the master; 0: the real port
     replica_lazy_flush: bool = False  # drop the old data set in the background (here always)
-    min_replicas_to_write: int = 0  # refuse writes with fewer good replicas than this
-    min_replicas_max_lag: int = 10  # seconds of silence after which a replica is not a good one
-    propagation_error_behavior: str = "ignore"  # when a replicated command fails: ignore, panic, panic-on-replicas
-    key_load_delay: int = 0  # microseconds slept per loaded key (negative: one per -n keys); a test aid
-    loading_process_events_interval_bytes: int = 2 << 20  # bytes loaded before clients get LOADING
+    # refuse writes if fewer replicas than this have answered within `min-replicas-max-lag`
+    min_replicas_to_write: int = 0
+    # seconds of silence after which a replica no longer counts for `min-replicas-to-write`
+    min_replicas_max_lag: int = 10
+    # what to do when a replicated command fails: ignore, panic, panic-on-replicas
+    propagation_error_behavior: str = "ignore"
+    # for tests: microseconds to sleep after each loaded key; -N: one microsecond for every N keys
+    key_load_delay: int = 0
+    # bytes that a node loads before it begins to answer its waiting clients with LOADING
+    loading_process_events_interval_bytes: int = 2 << 20
 
     # --- Security
     requirepass: str = ""  # password of the default user
-    aclfile: str = ""  # file of users; excludes `user` lines
+    aclfile: str = ""  # file of ACL users; cannot be combined with `user` lines
     acllog_max_len: int = 128  # entries kept by ACL LOG
     acl_pubsub_default: str = "resetchannels"  # channels a new user may use: allchannels, resetchannels
-    user: list[list[bytes]] = attrs.field(factory=list)  # users: name, then rules
+    user: list[list[bytes]] = attrs.field(factory=list)  # defines an ACL user
     tracking_table_max_keys: int = 1_000_000  # keys remembered for client-side caching; 0: no limit
 
     # --- Memory
@@ -271,14 +293,18 @@ class Settings:
     import_mode: bool = False  # keep expired keys and evict none, while a tool copies data to this master
     active_expire_effort: int = 1  # effort to find expired keys, 1 to 10
     lfu_log_factor: int = 10  # how slowly the access counter grows
-    lfu_decay_time: int = 1  # minutes after which it shrinks
+    lfu_decay_time: int = 1  # minutes without an access after which the access counter shrinks
     lazyfree_lazy_eviction: bool = False  # free evicted values in the background
-    lazyfree_lazy_expire: bool = False  # delete expired keys before their large values are freed, not after
-    lazyfree_lazy_server_del: bool = False  # replicate some deletions as UNLINK (not redis-7.0); freeing is always lazy
+    # free the large values of expired keys in the background, and replicate each expiry as UNLINK
+    lazyfree_lazy_expire: bool = False
+    # replicate some implicit deletions as UNLINK instead of DEL, except in the mode `redis-7.0`. Values are freed in
+    # the background whatever this setting says
+    lazyfree_lazy_server_del: bool = False
     lazyfree_lazy_user_del: bool = False  # DEL works like UNLINK
     lazyfree_lazy_user_flush: bool = False  # FLUSHALL works like FLUSHALL ASYNC
-    oom_score_adj: str = "no"  # tell Linux which process to kill first: no, yes (relative), absolute
-    oom_score_adj_values: tuple[int, int, int] = (0, 200, 800)  # for a master, a replica and a child
+    oom_score_adj: str = "no"  # adjust the score by which Linux's OOM killer chooses a process; `yes` means `relative`
+    # the adjustments for a master, a replica and a child process
+    oom_score_adj_values: tuple[int, int, int] = (0, 200, 800)
     activedefrag: bool = False  # defragment memory
     active_defrag_ignore_bytes: int = 100 << 20  # bytes of fragmentation left alone
     active_defrag_threshold_lower: int = 10  # percent of fragmentation to start at
@@ -293,68 +319,92 @@ class Settings:
     appendonly: bool = False  # enable the append-only file (AOF)
     appendfilename: str = "appendonly.aof"  # prefix of the AOF file names
     appenddirname: str = "appendonlydir"  # AOF directory, in dir
-    appendfsync: str = "everysec"  # when to fsync it: everysec, always, no
-    no_appendfsync_on_rewrite: bool = False  # no fsync while a child writes files
-    auto_aof_rewrite_percentage: int = 100  # growth that starts a rewrite; 0: never
-    auto_aof_rewrite_min_size: int = 64 << 20  # bytes below which none is started
+    appendfsync: str = "everysec"  # when to fsync the AOF: everysec, always, no
+    no_appendfsync_on_rewrite: bool = False  # do not fsync the AOF while a child process saves or rewrites
+    auto_aof_rewrite_percentage: int = 100  # growth of the AOF, in percent, that starts a rewrite; 0: never
+    auto_aof_rewrite_min_size: int = 64 << 20  # size of the AOF in bytes below which no automatic rewrite starts
     aof_load_truncated: bool = True  # load a truncated AOF
     aof_use_rdb_preamble: bool = True  # rewritten AOFs begin with a snapshot
     aof_timestamp_enabled: bool = False  # write timestamps to the AOF
     aof_rewrite_incremental_fsync: bool = True  # fsync every 4 MB while rewriting
-    aof_disable_auto_gc: bool = False  # keep the files of older generations; a test aid
+    aof_disable_auto_gc: bool = False  # for tests: keep the AOF files that a rewrite has replaced
 
     # --- Cluster
     cluster_enabled: bool = False  # enable cluster mode
     cluster_config_file: str = "nodes.conf"  # file of the cluster's state, kept by the node itself
     cluster_port: int = 0  # port of the bus; 0: port + 10000
     cluster_token: tuple[bytes, ...] = ()  # shared secret for the cluster bus; see cluster-token.md
-    cluster_token_file: TokenFile | None = None  # file with that secret; CONFIG SET reads it again
-    cluster_bus_port_protected_mode: bool = True  # no: without a password, admit other machines to the bus
-    cluster_bus_open: bool = False  # admit every node to the bus despite passwords, for a downgrade
-    cluster_members: tuple[str, ...] = ()  # nodes that bootstrap the cluster; see bootstrap.md
-    cluster_replicas: int = 0  # replicas per master in bootstrapped shards
-    cluster_even_zones: bool = True  # promote a rejoining member if that balances masters across zones
-    cluster_stop_wait: int = -1  # seconds to delay shutdown at SIGTERM if the shard needs it; -1: 7 with an AOF
-    cluster_plain_port: int = 0  # port for standalone clients; 0: off; see plain-port.md
-    cluster_plain_name: str = "mymaster"  # name of the master for Sentinel clients on that port
-    cluster_plain_open_sentinel: bool = False  # Sentinel clients need no login there; they get only the addresses
-    cluster_plain_replica_role: str = "master"  # role that a replica reports there; requests run on the master anyway
+    cluster_token_file: TokenFile | None = None  # file that contains the cluster token; CONFIG SET reads the file again
+    # `no` lets nodes on other machines connect to the bus of a node that has no password
+    cluster_bus_port_protected_mode: bool = True
+    # admit every node to the bus even if it cannot prove a password, as a downgrade to Redis or Valkey needs. A
+    # `cluster-token` is still required if it is set
+    cluster_bus_open: bool = False
+    cluster_members: tuple[str, ...] = ()  # addresses of the nodes that form a cluster by themselves; see bootstrap.md
+    cluster_replicas: int = 0  # replicas per master in the shards that are formed from `cluster-members`
+    # with `cluster-members`: a node that has just started takes over from its master if that spreads the masters more
+    # evenly across zones
+    cluster_even_zones: bool = True
+    # with `cluster-members`: the most seconds for which a node keeps serving after SIGTERM, while its shard needs it;
+    # -1: 7 seconds if the node has an AOF, and otherwise no delay
+    cluster_stop_wait: int = -1
+    # the *plain port*, on which a durable shard serves clients that lack cluster support; 0: off; see plain-port.md
+    cluster_plain_port: int = 0
+    cluster_plain_name: str = "mymaster"  # name of the master for Sentinel clients on the plain port
+    # let clients send Sentinel queries to the plain port without a login. Such clients get only the addresses of the
+    # nodes
+    cluster_plain_open_sentinel: bool = False
+    # role that a replica reports on its plain port. With either value, the requests run on the master
+    cluster_plain_replica_role: str = "master"
     cluster_announce_plain_port: int = 0  # plain port announced to Sentinel clients, behind NAT; 0: the real one
-    cluster_share_users: str = "auto"  # same users on all nodes; auto: with cluster-members; see shared-users.md
+    # keep the ACL users the same on all nodes; `auto`: only if `cluster-members` is set; see shared-users.md
+    cluster_share_users: str = "auto"
     cluster_share_functions: str = "auto"  # the same for function libraries
     cluster_node_timeout: int = 15_000  # ms of silence after which a node is suspected to have failed
-    cluster_crash_timeout: int = -1  # ms until a crashed master is suspected; 0: off; -1: 500 with hashslot
-    cluster_silence_timeout: int = -1  # timeout in ms for unresponsive hosts; 0: off; -1: 1000 only in durable shards
-    durable_writes: str = "no"  # reply when a majority of the shard has the write; see durable-shards.md
-    cluster_replica_validity_factor: int = 10  # age of its data, in node timeouts, that bars a replica from election
-    cluster_migration_barrier: int = 1  # replicas a master keeps when one moves to an orphaned master
+    # ms after which a master is suspected to have failed if its process has crashed; 0: off; -1: 500 ms with
+    # `failover-behavior hashslot`, and otherwise off
+    cluster_crash_timeout: int = -1
+    # ms after which a master is suspected to have failed if even the kernel of its host does not respond; 0: off; -1:
+    # 1000 ms in a durable shard, and otherwise off
+    cluster_silence_timeout: int = -1
+    # make the shard *durable*: reply to a write only when a majority of the shard's nodes has it; `on-request`: only
+    # for clients that send CLIENT DURABLE ON; see durable-shards.md
+    durable_writes: str = "no"
+    # a replica is not elected if its data is older than about this many node timeouts; 0: no limit
+    cluster_replica_validity_factor: int = 10
+    # a replica migrates to a master without replicas only if its own master keeps this many
+    cluster_migration_barrier: int = 1
     cluster_allow_replica_migration: bool = True  # enable replica migration
     cluster_require_full_coverage: bool = True  # serve nothing while a slot has no owner
     cluster_replica_no_failover: bool = False  # never stand for election
     cluster_replica_priority: int = 0  # among replicas with the same data, the lowest value is promoted
     cluster_allow_reads_when_down: bool = False  # serve reads while the cluster is down
-    cluster_allow_pubsubshard_when_down: bool = True  # serve shard channels while it is down
+    cluster_allow_pubsubshard_when_down: bool = True  # serve shard channels while the cluster is down
     cluster_link_sendbuf_limit: int = 0  # bytes queued for a bus link before it is closed; 0: no limit
     cluster_announce_ip: str = ""  # address announced to other nodes
     cluster_announce_hostname: str = ""  # hostname announced to other nodes
     cluster_announce_port: int = 0  # client port announced to other nodes; 0: the real port
     cluster_announce_tls_port: int = 0  # TLS port announced to other nodes; 0: the real port
     cluster_announce_bus_port: int = 0  # bus port announced to other nodes; 0: the real port
-    cluster_preferred_endpoint_type: str = "ip"  # what redirections name: ip, hostname, unknown-endpoint
+    cluster_preferred_endpoint_type: str = "ip"  # how a redirection identifies its node: ip, hostname, unknown-endpoint
     cluster_announce_human_nodename: str = ""  # name for this node in the logs of Redis 8 and Valkey
-    cluster_announce_client_ipv4: str = ""  # address announced to IPv4 clients, if not that of the bus
+    # address announced to IPv4 clients, if it differs from the address on the bus
+    cluster_announce_client_ipv4: str = ""
     cluster_announce_client_ipv6: str = ""  # the same for clients with IPv6
-    cluster_announce_client_port: int = 0  # port announced to clients; 0: the announced port
+    cluster_announce_client_port: int = 0  # port announced to clients; 0: the port that is announced to other nodes
     cluster_announce_client_tls_port: int = 0  # the same for clients with TLS
     availability_zone: str = ""  # zone of this node; a master and its replicas are placed in different zones
     cluster_databases: int = 1  # number of databases in cluster mode
-    cluster_slot_stats_enabled: bool = False  # count time and traffic for CLUSTER SLOT-STATS
-    cluster_ping_interval: int = 0  # ms between pings to a node, at least 1000; 0: set by the node timeout
+    cluster_slot_stats_enabled: bool = False  # count the CPU time and traffic of each slot, for CLUSTER SLOT-STATS
+    cluster_ping_interval: int = 0  # ms between pings to a node, at least 1000; 0: derived from `cluster-node-timeout`
     cluster_blacklist_ttl: int = 60  # seconds after CLUSTER FORGET in which gossip does not add the node again
     cluster_manual_failover_timeout: int = 5000  # ms after which CLUSTER FAILOVER times out
     cluster_config_save_behavior: str = "sync"  # whether Valkey exits if it cannot save nodes.conf
-    cluster_slot_migration_log_max_len: int = 1000  # finished slot migrations listed, up to 1000
-    slot_migration_max_failover_repl_bytes: int = 0  # unsent bytes at cutover, from 64 KB; -1: any
+    # finished slot migrations that CLUSTER GETSLOTMIGRATIONS lists, up to 1000
+    cluster_slot_migration_log_max_len: int = 1000
+    # the source of an atomic slot migration pauses writes for the final step once at most this many bytes are unsent. A
+    # value below 64 KB counts as 64 KB; -1: pause however much is unsent
+    slot_migration_max_failover_repl_bytes: int = 0
     cluster_compatibility_sample_ratio: int = 0  # percent of commands that Redis 8 checks for use in a cluster
 
     # --- Clients and protocol
@@ -367,32 +417,35 @@ class Settings:
     notify_keyspace_events: int = 0  # classes of keyspace events to publish
 
     # --- Observability
-    slowlog_log_slower_than: int = 10_000  # µs from which a command is slow; negative: none is
+    slowlog_log_slower_than: int = 10_000  # SLOWLOG records commands that take this many µs or more; negative: off
     slowlog_max_len: int = 128  # entries kept by SLOWLOG
     commandlog_request_larger_than: int = 1024 * 1024  # bytes from which COMMANDLOG records a request; -1: never
     commandlog_reply_larger_than: int = 1024 * 1024  # bytes from which COMMANDLOG records a reply; -1: never
     commandlog_large_request_max_len: int = 128  # large requests kept by COMMANDLOG
     commandlog_large_reply_max_len: int = 128  # large replies kept by COMMANDLOG
-    latency_monitor_threshold: int = 0  # ms from which an event is recorded; 0: none is
-    latency_tracking: bool = True  # histogram of each command's duration
+    latency_monitor_threshold: int = 0  # LATENCY records events that take this many ms or more; 0: off
+    latency_tracking: bool = True  # keep a histogram of each command's duration
     latency_tracking_info_percentiles: tuple[float, ...] = (50.0, 99.0, 99.9)  # percentiles shown by INFO
     watchdog_period: int = 0  # ms after which a stuck main loop is logged; 0: never
 
     # --- Encodings
-    hash_max_listpack_entries: int = 512  # fields of a compact hash
-    hash_max_listpack_value: int = 64  # bytes of a field or value in one
-    list_max_listpack_size: int = -2  # elements of a list node in snapshots and DUMP; negative: size class
+    hash_max_listpack_entries: int = 512  # most fields in a compact hash
+    hash_max_listpack_value: int = 64  # most bytes of a field or value in a compact hash
+    # most elements of a list node in snapshots and DUMP; -1 to -5 limit the node's size instead, to between 4 KB and 64
+    # KB
+    list_max_listpack_size: int = -2
     list_compress_depth: int = 0  # nodes left uncompressed at either end of a list; 0: all (here always all)
-    set_max_intset_entries: int = 512  # members of a compact set of integers
-    set_max_listpack_entries: int = 128  # members of a set that OBJECT ENCODING calls a listpack
-    set_max_listpack_value: int = 64  # bytes of a member in one
-    zset_max_listpack_entries: int = 128  # members of a compact sorted set
-    zset_max_listpack_value: int = 64  # bytes of a member in one
-    hll_sparse_max_bytes: int = 3000  # bytes of a sparse HyperLogLog
-    stream_node_max_bytes: int = 4096  # bytes of a stream node; 0: no limit
-    stream_node_max_entries: int = 100  # entries of a stream node; 0: no limit
-    stream_idmp_duration: int = 100  # seconds for which `XADD … IDMP` knows a message; as in Redis 8.8
-    stream_idmp_maxsize: int = 100  # messages of one producer that `XADD … IDMP` knows; as in Redis 8.8
+    set_max_intset_entries: int = 512  # most members in a compact set of integers
+    set_max_listpack_entries: int = 128  # most members in a set for which OBJECT ENCODING reports `listpack`
+    set_max_listpack_value: int = 64  # most bytes of a member in such a set
+    zset_max_listpack_entries: int = 128  # most members in a compact sorted set
+    zset_max_listpack_value: int = 64  # most bytes of a member in a compact sorted set
+    hll_sparse_max_bytes: int = 3000  # most bytes of a sparse HyperLogLog
+    stream_node_max_bytes: int = 4096  # most bytes of a stream node; 0: no limit
+    stream_node_max_entries: int = 100  # most entries in a stream node; 0: no limit
+    # seconds for which `XADD … IDMP` remembers a message, to detect a duplicate; as in Redis 8.8
+    stream_idmp_duration: int = 100
+    stream_idmp_maxsize: int = 100  # messages of each producer that `XADD … IDMP` remembers; as in Redis 8.8
 
     # --- Search
     search_default_dialect: int = 1  # dialect of a query without DIALECT; as in Redis 8

@@ -26,12 +26,17 @@ LISTED = {
 }  # fmt: skip
 """The rows that can affect a user's choice of a mode. The others concern wording and edge cases."""
 
+_ROW = re.compile(r"(?m)((?:^ +# .*\n)*)^ +self\.(\w+)\b.*?(?:  # (.*))?$")
+"""The comment lines above a row, its name, and the comment on its first line."""
+
 
 def rows_by_heading() -> dict[str, list[tuple[str, str]]]:
     """Return the name and the sentence of each row, in the order of the source. A missing sentence is empty."""
     _, *parts = re.split(r"\n +# --- (.*)", TABLE.read_text())
     return {
-        heading: re.findall(r"(?m)^ +self\.(\w+)\b.*?(?:  # (.*))?$", source)
+        heading: [
+            (name, beside or " ".join(re.findall(r"# (.*)", above))) for above, name, beside in _ROW.findall(source)
+        ]
         for heading, source in zip(parts[::2], parts[1::2], strict=True)
     }
 

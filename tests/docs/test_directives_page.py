@@ -1,7 +1,7 @@
 """Tests that docs/reference/directives.md lists all directives of the table, and Hashslot's own once more.
 
 ``make reference`` updates the lists. The meanings come from the comments
-beside the fields of cluster.settings.Settings, the headings from its ``# ---`` lines.
+beside or above the fields of cluster.base.settings.Settings, the headings from its ``# ---`` lines.
 """
 
 from __future__ import annotations
@@ -37,17 +37,19 @@ EFFECT_PREFIXES = {Effect.WORKS: "", Effect.REMEMBERED: "**ignored:** ", Effect.
 
 def fields_by_heading() -> Iterator[tuple[str, list[tuple[str, str]]]]:
     """Return (heading, [(field, meaning)]) in the order of the source."""
-    heading, open_field = "", ""
+    heading, open_field, above = "", "", ""
     fields: list[tuple[str, str]] = []
     for line in (REPOSITORY / "cluster" / "base" / "settings.py").read_text().splitlines():
         if match := re.fullmatch(r"    # --- (.*)", line):
             if heading:
                 yield heading, fields
             heading, fields = match[1], []
+        elif heading and (match := re.fullmatch(r"    # (.*)", line)):
+            above = f"{above} {match[1]}".lstrip()
         elif heading and (match := re.fullmatch(r"    (\w+): .*?(?:  # (.*))?", line)):
-            open_field = match[1]
-            if match[2]:
-                fields.append((open_field, match[2]))
+            open_field, meaning, above = match[1], match[2] or above, ""
+            if meaning:
+                fields.append((open_field, meaning))
         elif heading and (match := re.fullmatch(r"    \)  # (.*)", line)):
             fields.append((open_field, match[1]))
     yield heading, fields

@@ -1,7 +1,8 @@
 """The servers that a node can answer like (``compatible-with``), and every point in which they differ.
 
-Code reads a row as ``settings.compat_mode.NAME``. The comment on the first line of each row describes it, and
-docs/reference/compatibility-table.md shows the main rows under the headings of the ``# --- title`` lines.
+Code reads a row as ``settings.compat_mode.NAME``. A comment on the first line of each row, or above it,
+describes the row. docs/reference/compatibility-table.md shows the main rows under the headings of the ``# --- title``
+lines.
 """
 
 from __future__ import annotations
@@ -38,9 +39,11 @@ class CompatMode:
         self.version: Final = self._pick("7.0.15", "8.0.6", "9.1.2")  # Server version.
         self.redis_version: Final = self._pick("7.0.15", "8.0.6", "7.2.4")  # Redis version in INFO.
         self.rewords_texts: Final = newer  # Errors and help use the newer wording.
-        self.has_valkey_words: Final = valkey  # Errors, help and the log use Valkey's terms.
-        self.has_valkey_defaults: Final = valkey  # Defaults are lazy freeing and a backlog of 10 MB.
-        self.family: Final = Family.VALKEY if valkey else Family.REDIS  # Expiring fields are saved for these servers.
+        self.has_valkey_words: Final = valkey  # Errors, help and the log use Valkey's terms, such as "primary".
+        # The `lazyfree-lazy-*` directives default to `yes`, and `repl-backlog-size` defaults to 10 MB.
+        self.has_valkey_defaults: Final = valkey
+        # The server whose format is used to save hashes that have expiring fields.
+        self.family: Final = Family.VALKEY if valkey else Family.REDIS
 
         # --- Additions disabled by `strict-compatibility`
         self.borrows_commands: Final = not newer  # The commands of Redis 8.0 are an addition.
@@ -51,7 +54,8 @@ class CompatMode:
         self.has_shutdown_failover: Final = valkey  # The real server has SHUTDOWN FAILOVER.
 
         # --- Keys and strings
-        self.has_ifeq: Final = valkey  # The real server has SET with IFEQ.
+        # SET has the option IFEQ even with `strict-compatibility yes`. Without that setting, every mode has it.
+        self.has_ifeq: Final = valkey
         self.msetex_errors: Final = (  # MSETEX refuses a bad number of keys, and too few keys, with these errors.
             (b"ERR invalid numkeys value or out of range", b"ERR syntax error")
             if valkey
@@ -61,7 +65,7 @@ class CompatMode:
         self.counts_past_time_as_expiry: Final = valkey  # A deletion by a past time counts as an expiry.
         self.getex_checks_time_first: Final = valkey  # GETEX checks its time before the key.
         self.checks_bit_range_first: Final = newer  # BITCOUNT and BITPOS check the range before the key.
-        self.bitcount_end_is_optional: Final = valkey  # BITCOUNT takes a start without an end.
+        self.bitcount_end_is_optional: Final = valkey  # BITCOUNT accepts a start position without an end position.
         self.shares_integers: Final = not valkey  # OBJECT REFCOUNT shows small integers as shared.
         self.embeds_with_key: Final = valkey  # The key counts towards the size limit of `embstr`.
         self.has_more_listpacks: Final = newer  # Small sets and lists have the encoding `listpack`.
@@ -70,12 +74,14 @@ class CompatMode:
         self.scan_refuses_unknown_type: Final = valkey  # SCAN refuses an unknown TYPE.
         self.scan_peeks_at_type: Final = valkey  # SCAN TYPE leaves expired keys of other types alone.
         self.scan_explains_misplaced_option: Final = newer  # NOVALUES in the wrong scan has its own error.
-        self.scan_pages_small_collections: Final = not newer  # Scans obey COUNT also in small collections.
+        # HSCAN, SSCAN and ZSCAN obey COUNT even in a small collection, instead of returning all of it.
+        self.scan_pages_small_collections: Final = not newer
 
         # --- Collections
-        self.has_valkey_field_grammar: Final = valkey  # Expiring fields have Valkey's options and errors.
+        # The commands for expiring hash fields have Valkey's options and errors.
+        self.has_valkey_field_grammar: Final = valkey
         self.hdel_skips_expired: Final = valkey  # HDEL does not count an expired field as deleted.
-        self.has_short_doubles: Final = newer  # The score 1.1 reads `1.1`, not `1.1000000000000001`.
+        self.has_short_doubles: Final = newer  # The score 1.1 is returned as `1.1`, not `1.1000000000000001`.
         self.zrank_has_options: Final = newer  # An unknown word after ZRANK's member is a syntax error.
         self.has_scan_noscores: Final = valkey  # ZSCAN has NOSCORES.
         self.has_polygons: Final = valkey  # GEOSEARCH has BYPOLYGON.
@@ -88,7 +94,9 @@ class CompatMode:
         self.counts_imported_keys: Final = valkey  # CLUSTER COUNTKEYSINSLOT counts the keys of an open import.
 
         # --- Streams
-        self.notes_every_read_attempt: Final = newer  # An empty read or claim creates or sees its consumer.
+        # Reading or claiming entries for a consumer creates that consumer, or updates its `seen-time`, even if the
+        # command finds no entries.
+        self.notes_every_read_attempt: Final = newer
         self.shows_consumer_activity: Final = newer  # XINFO shows `inactive` and `active-time`.
         self.lag_needs_counter: Final = valkey  # XINFO never takes a stream's length for a group's lag.
         self.plus_finds_last_remaining: Final = not valkey  # The id `+` finds the last remaining entry.
@@ -109,10 +117,13 @@ class CompatMode:
         self.counts_after_wait: Final = newer  # Statistics count a blocked command when its wait ends.
 
         # --- Connections
-        self.replies_first: Final = newer  # A reply precedes the messages that its command causes.
+        # If a command causes a Pub/Sub or tracking message for its own client, the client gets the reply first.
+        self.replies_first: Final = newer
         self.waits_for_own_writes: Final = newer  # WAIT omits what others wrote before the client's last command.
-        self.limits_whole_input: Final = newer  # `client-query-buffer-limit` also counts MULTI's queue.
-        self.queues_at_maxmemory: Final = newer  # At `maxmemory`, MULTI queues commands that need no memory.
+        # `client-query-buffer-limit` also counts the commands that are queued after MULTI.
+        self.limits_whole_input: Final = newer
+        # When `maxmemory` is reached, MULTI still queues the commands that need no memory.
+        self.queues_at_maxmemory: Final = newer
         self.not_in_transaction: Final = (  # MULTI refuses a forbidden command with this error.
             b"ERR Command '{name}' not allowed inside a transaction"
             if valkey
@@ -133,17 +144,19 @@ class CompatMode:
         self.acl_sanitizes_at_first: Final = newer  # A new user has the flag `sanitize-payload`.
         self.acl_shows_sanitizing: Final = not valkey  # ACL LIST and ACL GETUSER show `sanitize-payload`.
         self.acl_errors_name_user: Final = newer  # NOPERM errors name the user.
-        self.acl_load_keeps_clients: Final = newer  # ACL LOAD keeps the clients of users that remain.
+        self.acl_load_keeps_clients: Final = newer  # After ACL LOAD, a client stays connected if its user still exists.
         self.acl_log_has_ids: Final = newer  # Entries of ACL LOG have an id and timestamps.
         self.acl_hides_names: Final = newer  # Logs hide the names in ACL DELUSER and ACL GETUSER.
 
         # --- Scripts
-        self.has_server_api: Final = valkey  # Scripts have `server` beside `redis`.
+        # Scripts can use the name `server` as well as `redis`, as in `server.call`.
+        self.has_server_api: Final = valkey
         self.scripts_have_clock: Final = newer  # Scripts have `os.clock`.
         self.has_script_show: Final = valkey  # SCRIPT HELP lists SHOW.
-        self.eval_scripts_max: Final = 500 if newer else 0  # Number of EVAL scripts cached (0: all).
+        self.eval_scripts_max: Final = 500 if newer else 0  # The most scripts from EVAL that are cached (0: no limit).
         self.time_stands_still_in_scripts: Final = newer  # TIME is frozen during a script.
-        self.xread_takes_block_in_scripts: Final = newer  # Scripts may use BLOCK, and get a reply at once.
+        # A script may pass BLOCK to XREAD and XREADGROUP, which then reply without blocking.
+        self.xread_takes_block_in_scripts: Final = newer
         self.tracks_declared_keys: Final = not newer  # Client-side caching also tracks the declared keys.
         self.ignores_case_of_engine: Final = valkey  # A shebang may name the engine in capitals.
         self.scripts_name_unknown_subcommand: Final = valkey  # An unknown subcommand has its own error.
@@ -197,13 +210,15 @@ class CompatMode:
         self.replica_type_field: Final = ",type=replica" if valkey else ""  # INFO adds this to a replica.
 
         # --- Commands in a cluster
-        self.has_cluster_databases: Final = valkey  # MOVE is allowed with a single database too.
+        # MOVE is not refused in cluster mode, even if `cluster-databases` is 1.
+        self.has_cluster_databases: Final = valkey
         self.counts_unusable_databases: Final = not newer  # `databases` bounds an index in a cluster too.
-        self.sorts_by_pattern_of_one_slot: Final = newer  # SORT takes BY and GET in the slot of its key.
+        # SORT accepts patterns after BY and GET if their keys are in the same slot as the sorted key.
+        self.sorts_by_pattern_of_one_slot: Final = newer
         self.has_keyslot_without_cluster: Final = valkey  # CLUSTER KEYSLOT works without a cluster.
         self.has_readonly_without_cluster: Final = valkey  # READONLY and READWRITE work without a cluster.
         self.takes_several_failover_modes: Final = valkey  # CLUSTER FAILOVER takes FORCE with TAKEOVER.
-        self.replicates_setslot: Final = valkey  # CLUSTER SETSLOT takes TIMEOUT and waits for replicas.
+        self.replicates_setslot: Final = valkey  # CLUSTER SETSLOT has the option TIMEOUT, and waits for the replicas.
         self.setslot_refuses_myself: Final = valkey  # A node refuses to open a slot towards itself.
         self.forgets_twice: Final = newer  # CLUSTER FORGET accepts a node that is forgotten already.
         self.names_port_out_of_range: Final = valkey  # CLUSTER MEET has an error for a port out of range.
@@ -215,9 +230,10 @@ class CompatMode:
         # --- Cluster status output
         self.sorts_replicas: Final = valkey  # CLUSTER SLOTS and CLUSTER REPLICAS sort replicas by id.
         self.replicas_show_open_slots: Final = valkey  # CLUSTER NODES shows open slots on a replica too.
-        self.groups_failed_master: Final = newer  # CLUSTER SHARDS lists a failed master in its successor's shard.
+        # CLUSTER SHARDS lists a failed master in the same shard as the node that has replaced it.
+        self.groups_failed_master: Final = newer
         self.shows_shard_id: Final = valkey  # CLUSTER SHARDS has the id of each shard.
-        self.shows_zone: Final = valkey  # HELLO and the cluster's reports show `availability-zone`.
+        self.shows_zone: Final = valkey  # HELLO, CLUSTER SLOTS and CLUSTER SHARDS show `availability-zone`.
         self.counts_failed_nodes: Final = valkey  # CLUSTER INFO counts failed nodes.
         self.counts_bus_bytes: Final = valkey  # CLUSTER INFO counts the bytes of the bus.
         self.has_myshardid: Final = newer  # CLUSTER HELP lists MYSHARDID.
@@ -229,12 +245,15 @@ class CompatMode:
         )
 
         # --- The cluster bus
-        self.spreads_forget: Final = newer  # CLUSTER FORGET reaches all nodes but those of Redis 7.0.
+        # A node passes CLUSTER FORGET on to the other nodes by gossip. Nodes that run Redis 7.0 ignore that message.
+        self.spreads_forget: Final = newer
         self.reporter_needs_slots: Final = valkey  # Only masters with slots report failures.
         self.ranks_replicas_by_id: Final = valkey  # Among equal replicas, the smaller id ranks first.
         self.closes_slots_by_gossip: Final = valkey  # A target takes a slot that its source gave away.
-        self.announces_both_ports: Final = newer  # The ports with and without TLS are both announced.
-        self.saves_node_name: Final = newer  # `nodes.conf` has fields after the hostname.
+        # A node announces both its TLS port and its non-TLS port to the other nodes.
+        self.announces_both_ports: Final = newer
+        # In `nodes.conf`, further fields such as `tls-port=` follow a node's hostname.
+        self.saves_node_name: Final = newer
         self.saves_whole_profile: Final = valkey  # `nodes.conf` also has client addresses and zones.
 
     def _pick(self, redis_7_0: T, redis_8_0: T, valkey_9_1: T) -> T:
