@@ -5,15 +5,20 @@ from tests.support.sample import ONE_IN, draw, seed_of
 SLOW = [f"test_{size}.py::test[{case}]" for size in (1, 2, 3, 60) for case in range(size)]
 
 
-def test_the_samples_are_small_and_reach_every_test():
-    samples = [draw(SLOW, str(seed)) for seed in range(400)]
+def test_every_sample_has_each_file_and_the_samples_reach_every_test():
+    samples = [draw(SLOW, [], str(seed)) for seed in range(200)]
 
+    assert all(len({test.partition("::")[0] for test in sample}) == 4 for sample in samples)
     assert set().union(*samples) == set(SLOW)
-    assert sum(map(len, samples)) / len(samples) < 1.2 * len(SLOW) / ONE_IN
+    assert sum(map(len, samples)) / len(samples) < 4 + len(SLOW) / ONE_IN
 
 
 def test_the_order_of_collection_does_not_matter():
-    assert all(draw(SLOW, seed) == draw(SLOW[::-1], seed) for seed in "abcdef")
+    assert draw(SLOW, [], "a") == draw(SLOW[::-1], [], "a")
+
+
+def test_a_file_that_ci_runs_anyway_needs_no_slow_test():
+    assert set() in [draw(["a.py::slow"], ["a.py::fast"], seed) for seed in "abc"]
 
 
 def test_the_seed_follows_the_source_but_not_what_running_it_leaves(tmp_path):

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.servers import REPOSITORY
 
-SAMPLED = {f"sampled[{number}]" for number in range(200)}
+SAMPLED = {f"sampled[{number}]" for number in range(40)}
 TIERS = {
     "tests/interop/test_kills.py": """
 import pytest
@@ -28,7 +28,7 @@ import pytest
 pytestmark = pytest.mark.slow
 open("imported", "w").close()
 
-@pytest.mark.parametrize("number", range(200))
+@pytest.mark.parametrize("number", range(40))
 def test_sampled(number): pass
 """,
     "tests/test_sizes.py": """

@@ -175,8 +175,10 @@ def pytest_pycollect_makeitem(collector: pytest.Collector, name: str) -> Generat
 def _draw_sample(config: pytest.Config, items: list[pytest.Item]) -> set[str]:
     if config.option.sample is None:
         return set()
-    slow = [item.nodeid for item in items if tier_of(item) == _SAMPLED]
-    return sample.draw(slow, config.option.sample)
+    tiers = {item.nodeid: tier_of(item) for item in items}
+    always = [test for test, tier in tiers.items() if tier in (TEST, TEST_ALL)]
+    named = [argument for argument in config.args if "::" in argument]  # The rest of such a file was not collected.
+    return sample.draw([test for test, tier in tiers.items() if tier == _SAMPLED], always + named, config.option.sample)
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
