@@ -14,7 +14,7 @@ from typing import Final
 
 import pytest
 
-from tests.support import tiers
+from tests.support import tiers, workers
 
 LONG_FILES: Final = (
     "tests/write_failures/test_injected_exceptions.py",
@@ -76,7 +76,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if (seed := config.getoption("--shuffle")) is not None:
         items.sort(key=lambda item: shuffled_place(item.nodeid, seed))
         return
-    if not _worker(config):
+    if not (_worker(config) or workers.count_of(config)):
         return
     tests: dict[str, list[pytest.Item]] = {}
     for item in items:

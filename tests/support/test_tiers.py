@@ -112,6 +112,24 @@ def test_after_a_timeout(): assert not SEEN
 """,
     "tests/test_then.py": "def test_another_file(): pass",
 }
+WORKERS = {
+    "tests/test_dies.py": """
+import os, warnings
+
+def test_warns(): warnings.warn("take care")
+
+def test_kills_its_worker(): os._exit(9)
+
+def test_fails_after_that(): assert 2 + 2 == 5
+""",
+}
+LEFTOVER = """
+import pytest
+from tests.support.processes import spawn
+
+@pytest.mark.ci
+def test_leaves_a_process(tmp_path): spawn(["sleep", "600"], cwd=tmp_path, log=tmp_path / "log")
+"""
 
 
 def run_suite(directory: Path, files: dict[str, str], *words: str, ci: str = "") -> str:
@@ -181,3 +199,16 @@ def test_no_test_sees_the_state_of_another(tmp_path: Path) -> None:
     assert names_with("FAILED", output) == {"counts_without_marker", "exits", "fails", "hangs"}
     assert "has ended with status 7" in output
     assert {"after_them", "alone[0]", "alone[1]", "after_a_timeout", "another_file"} <= names_with("PASSED", output)
+
+
+@pytest.mark.ci
+def test_forked_workers_report_each_result_and_their_own_deaths(tmp_path: Path) -> None:
+    output = run_suite(tmp_path, WORKERS | {"tests/test_leftover.py": LEFTOVER}, "--workers=2", "tests")
+
+    assert names_with("PASSED", output) == {"warns", "leaves_a_process"}
+    assert names_with("FAILED", output) == {"kills_its_worker", "fails_after_that"}
+    assert "in this test, a worker has ended with status 9" in output
+    assert "assert (2 + 2) == 5" in output
+    assert "UserWarning: take care" in output
+    assert "processes left behind by tests" in output
+    assert "ERROR worker" in output
