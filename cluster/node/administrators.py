@@ -86,4 +86,4 @@ class AclAdministrators:
 
 
 def _may_meet(user: User) -> bool:
-    return user.enabled and user.may_run(b"cluster|meet")
+    return user.enabled and (user.root.all_commands or user.may_run(b"cluster|meet"))  # may_run builds the catalog.

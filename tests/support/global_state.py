@@ -6,6 +6,7 @@ the old value is restored, so that the failure names the cause and not a later t
 
 from __future__ import annotations
 
+import _signal  # type: ignore[import-not-found]  # `signal` tries to turn each handler into a member of an enum.
 import contextlib
 import gc
 import os
@@ -42,8 +43,10 @@ def _contents(mapping: MutableMapping[Any, Any]) -> State:
     return partial(dict, mapping), restore
 
 
-def _environment() -> dict[str, str]:
-    return {name: value for name, value in os.environ.items() if name != "PYTEST_CURRENT_TEST"}
+def _environment() -> dict[bytes, bytes]:
+    variables = dict(os.environ._data)  # type: ignore[attr-defined]  # Decoding them would take as long as many tests.
+    variables.pop(b"PYTEST_CURRENT_TEST", None)
+    return variables
 
 
 def _umask() -> int:
@@ -53,7 +56,7 @@ def _umask() -> int:
 
 _CHECKED: Final[dict[str, State]] = {
     "the working directory": (os.getcwd, os.chdir),
-    "os.environ": (_environment, _contents(os.environ)[1]),
+    "os.environ": (_environment, _contents(os.environb)[1]),
     "the umask": (_umask, os.umask),
     "the limit of open files": (
         partial(resource.getrlimit, resource.RLIMIT_NOFILE),
@@ -69,7 +72,7 @@ _CHECKED: Final[dict[str, State]] = {
     "MACHINE": (lambda: {"loop": MACHINE.loop, **vars(MACHINE)}, vars(MACHINE).update),
     "the declared commands": _contents(registry._declarations),
     **{
-        f"the handler of {number.name}": (partial(signal.getsignal, number), partial(signal.signal, number))
+        f"the handler of {number.name}": (partial(_signal.getsignal, number), partial(_signal.signal, number))
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGCHLD, signal.SIGPIPE)
     },
 }
@@ -85,7 +88,8 @@ def reset_reclaimer() -> None:
 
 def _difference(old: Any, new: Any) -> str:
     if isinstance(old, dict):
-        return ", ".join(sorted(str(key) for key in old.keys() | new.keys() if old.get(key) != new.get(key)))
+        keys = [key for key in old.keys() | new.keys() if old.get(key) != new.get(key)]
+        return ", ".join(sorted(os.fsdecode(key) if isinstance(key, bytes) else str(key) for key in keys))
     return f"{old!r} became {new!r}"
 
 

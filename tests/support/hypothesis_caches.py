@@ -1,7 +1,8 @@
 """Fills Hypothesis's caches before the first test, as a pytest plugin.
 
 In a new checkout, Hypothesis parses all imported modules for their constants, and builds its Unicode tables. One worker
-does that while the others wait, and they then read its files.
+of pytest-xdist does that while the others wait, and they then read its files. Hypothesis also parses the modules for
+their imports, which it keeps only in memory. That happens here too, so that no forked process repeats it.
 """
 
 from __future__ import annotations
@@ -12,8 +13,11 @@ import os
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
+import hypothesis
 import pytest
 from hypothesis import strategies
+
+from tests.support import tiers
 
 
 @contextlib.contextmanager
@@ -37,3 +41,14 @@ def pytest_collection_modifyitems(config: pytest.Config) -> Generator[None]:
     with first_alone(config.rootpath):
         strategies.text().validate()  # Otherwise the tables would count towards the first test that draws text.
         return (yield)
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Run an empty property test in the name of each module that has a real one."""
+    for module in {item.module.__name__ for item in session.items if tiers.is_random(item)}:  # type: ignore[attr-defined]
+
+        def test(nothing: None) -> None:
+            pass
+
+        test.__module__ = module
+        hypothesis.given(strategies.none())(test)()

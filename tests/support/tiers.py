@@ -93,10 +93,10 @@ def _tiers_of(item: pytest.Item, drawn: set[str]) -> set[str]:
         return {TEST_ALL, RELEASE} if item.nodeid in drawn else {RELEASE}
     if tier == TEST_ALL and _uses_tested_build(item):
         return {tier}  # `make release` repeats these with --only-servers, against the Python build.
-    return {tier, RELEASE} if _is_random(item) or item.get_closest_marker("scaled") else {tier}
+    return {tier, RELEASE} if is_random(item) or item.get_closest_marker("scaled") else {tier}
 
 
-def _is_random(item: pytest.Item) -> bool:
+def is_random(item: pytest.Item) -> bool:
     return hypothesis.is_hypothesis_test(getattr(item, "obj", None)) or bool(item.get_closest_marker("hypothesis"))
 
 

@@ -179,4 +179,4 @@ class SimulatedLoop(Loop, trio.abc.Clock, trio.abc.Instrument):
 
 
 def _has_callbacks() -> bool:
-    return trio.lowlevel.current_statistics().run_sync_soon_queue_size > 0
+    return _run.GLOBAL_RUN_CONTEXT.runner.entry_queue.size() > 0  # current_statistics() computes much more.
