@@ -39,8 +39,10 @@ def assert_all_written(nodes: Sequence[Server], account: Account) -> None:
     found: dict[str, str] = {}
     for node in nodes:
         if node.call("ROLE")[0] == b"master":
-            keys = node.call("KEYS", "*")
-            found.update((key.decode(), node.call("GET", key).decode()) for key in keys)
+            with node.raw() as connection:
+                keys = connection.call("KEYS", "*")
+                values = connection.call_each(("GET", key) for key in keys)
+            found.update((key.decode(), value.decode()) for key, value in zip(keys, values, strict=True))
     assert found == account.acknowledged
 
 

@@ -71,7 +71,8 @@ def contents(server: Server) -> dict[int, dict[bytes, tuple[bytes, bool]]]:
         for database in range(3):
             connection.call("SELECT", database)
             keys = sorted(connection.call("KEYS", "*"))
-            result[database] = {key: (connection.call("GET", key), connection.call("PTTL", key) > 0) for key in keys}
+            values, ttls = (connection.call_each((name, key) for key in keys) for name in ("GET", "PTTL"))
+            result[database] = {key: (value, ttl > 0) for key, value, ttl in zip(keys, values, ttls, strict=True)}
     return result
 
 

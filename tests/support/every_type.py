@@ -168,9 +168,11 @@ def held(server: Server, *, each: bool = False) -> dict[str, Any]:
         facts["digest"] = connection.call("DEBUG", "DIGEST")
         for database in (0, 9):
             connection.call("SELECT", database)
-            for key in sorted(connection.call("KEYS", "*")):
-                name, kind = f"{database} {key!r}", connection.call("TYPE", key)
-                facts[name] = (kind, connection.call("PEXPIRETIME", key))
+            keys = sorted(connection.call("KEYS", "*"))
+            kinds, expiries = (connection.call_each((name, key) for key in keys) for name in ("TYPE", "PEXPIRETIME"))
+            for key, kind, expiry in zip(keys, kinds, expiries, strict=True):
+                name = f"{database} {key!r}"
+                facts[name] = (kind, expiry)
                 if kind == b"stream":
                     facts[f"{name} in full"] = stream_facts(connection.call("XINFO", "STREAM", key, "FULL"))
                 if each:

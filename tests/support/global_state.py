@@ -93,13 +93,22 @@ def _difference(old: Any, new: Any) -> str:
     return f"{old!r} became {new!r}"
 
 
+_running: list[pytest.Item] = []
+"""The test that is set up. The fixture `request` would tell it too, but pytest builds that one anew for each use."""
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    _running[:] = [item]
+
+
 @pytest.fixture(autouse=True)
-def _global_state(request: pytest.FixtureRequest) -> None:
+def _global_state() -> None:
     """Surround the test and its own fixtures. Fixtures of a wider scope begin earlier and end later.
 
     The check belongs to the test and not to this fixture, because a simulated test renews its fixtures between runs.
     """
-    test = request.node
+    (test,) = _running
     if _IS_CHECKED not in test.stash:
         test.stash[_IS_CHECKED] = True
         stack = contextlib.ExitStack()

@@ -58,12 +58,15 @@ _WITHOUT_TESTED_BUILD: Final = (
 """The path prefixes of tests that ignore HASHSLOT_PACKAGE. Their nodes are simulated, or started by another program."""
 _NODE_STARTERS: Final = ("OurNode", "FailingNode", "ClusterFixture", "PlainShard", "make_server", "hashslot")
 _WORKERS_MAX: Final = 12
+_TIER: Final = pytest.StashKey[str]()
 
 
 def tier_of(item: pytest.Item) -> str:
     """Return the first tier that always runs a test, or `_SAMPLED`."""
-    markers = {mark.name for mark in item.iter_markers() if _case_of(item) not in _exceptions(mark)}
-    return _tier_by(item.nodeid, markers)
+    if _TIER not in item.stash:
+        markers = {mark.name for mark in item.iter_markers() if _case_of(item) not in _exceptions(mark)}
+        item.stash[_TIER] = _tier_by(item.nodeid, markers)
+    return item.stash[_TIER]
 
 
 def _tier_by(path: str, markers: set[str]) -> str:

@@ -6,9 +6,11 @@ its reply in the types of RESP2, or of RESP3 after HELLO 3. `call` raises an err
 
 from __future__ import annotations
 
+import itertools
 import select
 import socket
 import ssl
+from collections.abc import Iterable, Sequence
 from types import TracebackType
 from typing import Any, Self
 
@@ -16,6 +18,7 @@ import hiredis
 
 from tests.support.waiting import PATIENCE
 
+_PIPELINE = 200
 DEFAULT_TIMEOUT = PATIENCE
 
 Argument = bytes | str | int | float
@@ -100,6 +103,16 @@ class RawConnection:
         if isinstance(value, ReplyError):
             raise value
         return value
+
+    def call_each(self, commands: Iterable[Sequence[Argument]]) -> list[Any]:
+        """Do what `call` does for many short commands, in pipelines, which is much cheaper. Return the replies."""
+        replies, rest = [], iter(commands)
+        while batch := list(itertools.islice(rest, _PIPELINE)):
+            self.sock.sendall(b"".join(encode(*command) for command in batch))
+            replies += [self.reply() for _ in batch]
+        if error := next((reply for reply in replies if isinstance(reply, ReplyError)), None):
+            raise error
+        return replies
 
     def is_closed_by_peer(self) -> bool:
         """Return whether the server has closed the connection. Call this while no reply is due."""

@@ -58,8 +58,10 @@ def content(*servers: Server) -> dict[bytes, Any]:
         with server.raw() as link:
             with contextlib.suppress(ReplyError):  # The source is no cluster node.
                 link.call("READONLY")
-            for key in link.call("KEYS", "*"):
-                found[key] = link.call("DEBUG", "DIGEST-VALUE", key), link.call("PEXPIRETIME", key)
+            keys = link.call("KEYS", "*")
+            digests = link.call_each(("DEBUG", "DIGEST-VALUE", key) for key in keys)
+            expiries = link.call_each(("PEXPIRETIME", key) for key in keys)
+            found.update(zip(keys, zip(digests, expiries, strict=True), strict=True))
     return found
 
 
