@@ -96,7 +96,11 @@ class Clock:
         self._change(lambda now_us, _runs: (now_us, True))
 
     def sync(self) -> None:
-        """Send the test's time to the servers now. Only other clients and other processes need this call."""
+        """Send the test's time to the servers now.
+
+        This happens by itself before each request of redis-py or valkey-py. Call it after changing the time if you use
+        another client library, or send requests from another process.
+        """
         self._require_open()
         FOLLOWERS.update()
 

@@ -123,7 +123,8 @@ class Cluster(ServerSet):
     def client(self, **options: Any) -> RedisCluster:
         """Return a ``redis.cluster.RedisCluster``.
 
-        It finds a new master at once, also in frozen time. By default, redis-py 8 looks only once per second.
+        This client finds a new master at once, even if the test has frozen time. With its default settings, redis-py 8
+        would look for a new master only once per second.
         """
         from redis.cluster import ClusterNode, RedisCluster
 
@@ -264,9 +265,9 @@ class Cluster(ServerSet):
     def half_migrate(self, key: str | bytes | int, to: AnyServer | None = None) -> Server:
         """Move half of a slot's keys to another master, and return this master. ``key`` is a key or a slot.
 
-        A given key is one of the moved ones, so its old master answers ASK. A command with keys on both masters gets
-        TRYAGAIN. :meth:`heal` and :meth:`move_slot` finish the move, also after a failover of either master. Durable
-        shards refuse this with ReplyError.
+        If ``key`` is a key, it is among those that move, so its old master answers ASK. A command with keys on both
+        masters gets TRYAGAIN. :meth:`heal` and :meth:`move_slot` finish the move, also after a failover of either
+        master. In a cluster of durable shards, this method raises ReplyError.
         """
         move = self._plan_move(key, to)
         views = self._migrations.locate(move, self._reachable())
@@ -300,8 +301,8 @@ class Cluster(ServerSet):
     def moving_slot(self, key: str | bytes | int, to: AnyServer | None = None) -> Iterator[SlotTraffic]:
         """Keep moving a slot to another master and back until the block ends.
 
-        The slot rests between two moves until clients have followed their redirections, and while other faults obstruct
-        it. The end of the block raises FaultError if a move has failed.
+        After each move, the slot stays in place until clients have followed their redirections. It also stays while
+        another fault prevents a move. If a move has failed, FaultError is raised at the end of the block.
         """
         traffic = self._start_traffic(key, to, ends_with_heal=False)
         try:
@@ -367,7 +368,10 @@ class Cluster(ServerSet):
 
     @exclusive
     def without_quorum(self, node: AnyServer | None = None) -> None:
-        """Disconnect a node, or all nodes, from all others. It answers CLUSTERDOWN until :meth:`heal`."""
+        """Isolate a node from all other nodes, so that it answers CLUSTERDOWN until :meth:`heal`.
+
+        Without an argument, isolate every node.
+        """
         self._require_hashslot("without_quorum")
         alone = self._reachable() if node is None else [answering(self.node(node))]
         if not alone:

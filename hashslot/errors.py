@@ -30,7 +30,7 @@ class Unsupported(unittest.SkipTest):
 
 
 class UnusedFault(UserWarning):
-    """Warns that an injected fault matched no command, or has failed and no ``heal`` has reported it.
+    """Warns that an injected fault matched no command, or that it failed without ``heal`` reporting the failure.
 
     Also raised by a simulated test that sends no requests.
     """
@@ -41,7 +41,10 @@ class UnrepeatableRun(UserWarning):
 
 
 class LeakedState(UserWarning):
-    """Warns that state which outlives a run has changed what a simulated application sends, and may hide a bug."""
+    """Warns that state left over from an earlier run has changed a simulated application's requests.
+
+    Such state may hide a bug.
+    """
 
 
 def with_legacy_base(failure: ReplyError | OSError, host: str, port: int) -> Exception:

@@ -100,8 +100,9 @@ class FaultInjection(Topology):
     def kill(self, node: AnyServer | None = None, *, noticed: bool = True) -> Server:
         """Kill a server (SIGKILL), and return it.
 
-        The other servers know this at once, and if they can, have promoted a replica when this returns. With
-        ``noticed=False``, they detect it by themselves, after ``cluster-node-timeout`` or ``down-after-milliseconds``.
+        The other servers are told at once. If they can promote a replica, they have done so when this method returns.
+        With ``noticed=False``, they must detect the failure themselves, which takes ``cluster-node-timeout`` or
+        ``down-after-milliseconds``.
         """
         server = self._disturb(node)
         assert self._processes is not None
@@ -182,9 +183,10 @@ class FaultInjection(Topology):
     def restart(self, node: AnyServer | None = None) -> Server:
         """Start a killed server again. Shut down a running one first, so that it saves its data.
 
-        When this returns, a master that was replaced meanwhile is a replica, and a replica has its master's data if
-        that master can send them. Raises TimeoutError if this takes over a minute. The server's own faults end. A
-        network partition stays, and while it does, this waits only for the start.
+        The method waits until the server has its proper role and data: a master that was replaced meanwhile has become
+        a replica, and a replica has synced if its master can send the data. It raises TimeoutError if this takes over a
+        minute. The restart ends the faults of this server, but not a network partition. During a partition, the method
+        waits only until the server has started.
         """
         server = self._disturb(node)
         self.find_ended()
@@ -327,9 +329,9 @@ class FaultInjection(Topology):
     def heal(self) -> None:
         """End all faults except killed servers. Wait until the set is healthy, and the replicas have caught up.
 
-        Raises TimeoutError at once if it is evident that the set needs a killed server or lost data for that. After it
-        has done all that it can, it raises FaultError for the faults that have failed or cannot be ended. It tries the
-        latter again in the next call.
+        Raises TimeoutError at once if the set evidently cannot become healthy without a killed server or lost data.
+        If a fault has failed or cannot be ended, this ends all the others and then raises FaultError. The next call
+        tries again to end the remaining faults.
         """
         self.find_ended()
         self._stop_threads(only_until_heal=True)
@@ -507,8 +509,8 @@ class FaultInjection(Topology):
     ) -> Server:
         """Make a server execute the next write and close the client's connection instead of replying.
 
-        The fault hits ``count`` commands, and only those with the name ``command`` and the ``key``, if these are given.
-        The server is ``node``, or else the master of the key, or else the only master.
+        The fault hits the next ``count`` commands. If you give ``command`` or ``key``, it hits only commands with that
+        name or that key. Without ``node``, the server is the master of ``key``, or else the only master of the set.
         """
         return self._inject_command_fault("lose_reply", node, count, command, key, "")
 

@@ -61,7 +61,10 @@ class Command:
 
 
 class Record:
-    """The commands from ``ServerSet.record`` on, until ``stop``, the end of a ``with`` block, or a reset of the set."""
+    """The commands that the servers have received since the call of ``ServerSet.record``.
+
+    Recording ends at ``stop``, at the end of a ``with`` block, or when the set is reset.
+    """
 
     def __init__(self, servers: Sequence[Server], on_stop: Callable[[Record], None]) -> None:
         self._on_stop = on_stop

@@ -62,8 +62,8 @@ class ServerSet(FaultInjection):
     def advance(self, seconds: float) -> None:
         """Move the clocks of all servers forward: keys expire, and blocking commands time out.
 
-        The servers' timeouts for one another do not run out, so no failover follows. The test's own clock
-        stays; ``Clock`` moves that too.
+        The timeouts with which the servers watch one another are not affected, so no failover follows. The test's own
+        clock does not move. To move it together with the servers' clocks, use ``Clock``.
         """
         self._require_hashslot("advance")
         # A key lives through its last millisecond, which must be over after advance(its TTL).

@@ -18,10 +18,11 @@ if TYPE_CHECKING:
 
 
 class Shard(Cluster):
-    """A master with ``replicas`` replicas and durable writes. On its plain port, each node looks like the master.
+    """A durable shard: a master with ``replicas`` replicas, which commits each write to a majority of these nodes.
 
-    The plain ports also answer as Sentinels, under the name ``service_name``. The set's URLs, addresses and clients
-    use the plain ports. The servers in ``nodes`` have the client ports, where they answer as nodes of a cluster.
+    Each node has a second port for standalone clients, its plain port, on which it looks like the master. The plain
+    ports also answer as Sentinels, under the name ``service_name``. The set's URLs, addresses and clients use the plain
+    ports. The servers in ``nodes`` use the ordinary client ports, where they answer as nodes of a cluster.
     """
 
     def __init__(

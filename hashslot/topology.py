@@ -67,7 +67,8 @@ class Topology(Resettable):
     def settings_for(self, library: str) -> dict[str, Any]:
         """Return the settings for "redis-py", "django" (an entry of CACHES), "ioredis" or "celery".
 
-        A cluster raises ValueError for Django and Celery. Its other settings are for the libraries' cluster clients.
+        For a cluster, the settings are those of the library's cluster client. Django and Celery have none, so asking a
+        cluster for their settings raises ValueError.
         """
         return libraries.SETTINGS[_known(library)](self._endpoint())
 
