@@ -80,12 +80,13 @@ def test_an_empty_unit_is_nothing() -> None:
     assert stream_of(world) == b""
 
 
-@pytest.mark.ci
-@given(
-    st.lists(
-        st.lists(st.tuples(st.integers(0, 15), st.lists(st.binary(max_size=20), min_size=1, max_size=4)), max_size=3)
-    )
+WRITES = st.lists(st.binary(max_size=20), min_size=1, max_size=4).filter(
+    lambda argv: argv[0] not in (b"SELECT", b"MULTI", b"EXEC")  # Only the feed itself writes these.
 )
+
+
+@pytest.mark.ci
+@given(st.lists(st.lists(st.tuples(st.integers(0, 15), WRITES), max_size=3)))
 def test_the_stream_says_what_was_fed(units: list[list[tuple[int, list[bytes]]]]) -> None:
     """Parsed again, the stream has the units in their order, besides SELECT, MULTI and EXEC."""
     world = World()
