@@ -7,6 +7,7 @@ from typing import Final
 
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.machines.node import Node
+from cluster.store.persistence.aof_adapter import AofState
 
 NOTICEABLE_MS: Final = 100
 """A delay of the network or of a disk that counts as a fault."""
@@ -20,12 +21,20 @@ class Health(Rule):
         self.changed_ms = 0
         """The last time at which a machine has become healthy or unhealthy."""
         self._healthy: list[Node] = []
+        self._lacks_command: set[Node] = set()
+        """The members on which a fault has failed a replicated command, until their files have complete data again."""
         self._hindered_ms: dict[Node, int] = defaultdict(int)
         self._busy_ms: dict[Node, int] = defaultdict(int)
         """The last time at which a script has kept each node from serving. Such a node is still within reach."""
         self._cut_ms: dict[tuple[str, str], int] = defaultdict(int)
         self._in_sync: dict[int, dict[Node, int]] = {}
         """The replicas that were in sync when each slot was last served, with the start counts of their processes."""
+
+    def after_iteration(self, node: Node) -> None:
+        if node.is_durable and node.expected_errors and node.durability.failed_commands.name:
+            self._lacks_command.add(node)
+        elif not node.is_durable or (node.shard.has_data and node.server.aof.state is AofState.ON):
+            self._lacks_command.discard(node)
 
     def before_start(self, node: Node) -> None:
         self._hindered_ms[node] = self.changed_ms = self.world.now_ms
@@ -96,6 +105,7 @@ class Health(Rule):
         """Return the slots without service, each with the healthy nodes of its shard if a majority is healthy."""
         world, sources, found = self.world, self.world.checker.migrations.sources, dict[int, list[Node]]()
         able = [machine for machine in self._healthy if not self._has_lost_its_place(machine)]
+        able = [machine for machine in able if machine not in self._lacks_command]
         for slot, (master, _) in world.checker.owners.of.items():
             if not self._note_service(slot, master):
                 copies = [node for node in world.shard_of(master) if node in able]
