@@ -116,14 +116,14 @@ def _is_given_up(case: Breach) -> bool:
 WAIVERS: Final = {
     "forced promotion": Waiver(
         Promise.BEST_COPY,
-        "A promotion that an operator forces does not wait for the node with the most data. With "
-        "`durable-writes yes` it does, if that node stays within reach.",
+        "A promotion that an operator forces does not wait for the node with the most data, except in a shard with "
+        "`durable-writes yes`. There it waits as long as that node stays within reach.",
         _is_forced,
     ),
     "restore": Waiver(
         Promise.BEST_COPY,
-        "Files that an operator has restored, or left with `SHUTDOWN NOSAVE`, win on a node that is still the master, "
-        "or if the restore is declared.",
+        "A master serves files that an operator has restored, or left with `SHUTDOWN NOSAVE`, even if a replica has "
+        "newer data. If that master has been replaced, it does so only if the operator declares the restore.",
         lambda case: case.node in case.checker.operator_acts.restored,
     ),
     "like Redis": Waiver(
@@ -133,37 +133,37 @@ WAIVERS: Final = {
     ),
     "unknown replica": Waiver(
         Promise.BEST_COPY,
-        "Outside a cluster, a restarted master asks only its own replicas, and may not find them if its files were "
-        "deleted.",
+        "Outside a cluster, a restarted master asks only its own replicas for newer data, and may not find them if its "
+        "files were deleted.",
         _is_unknown_replica,
     ),
     "split brain": Waiver(
         Promise.BEST_COPY,
-        "A master that is replaced while it is unavailable can serve until it hears of that, and its successor lacks "
-        "those writes.",
+        "If a master is replaced while it is unavailable, it can go on serving until it hears of its successor. The "
+        "successor lacks the writes that the old master accepts in that time.",
         _is_split_brain,
     ),
     "interrupted migration": Waiver(
         Promise.BEST_COPY | Promise.NO_SILENT_LOSS,
-        "After a failure, the target of a migration discards an unfinished import, and a key-by-key migration can "
-        "leave a key at both masters or at neither, as in Redis.",
+        "If a failure interrupts a slot migration, the target discards the keys of its unfinished import. As in Redis, "
+        "an interrupted key-by-key migration can leave a key at both masters or at neither.",
         _is_interrupted_migration,
     ),
     "no files": Waiver(
         Promise.NO_SILENT_LOSS,
-        "A node without persistence, or with `save-lost-writes no`, need not write that file.",
+        "A node without persistence, or with `save-lost-writes no`, need not save dropped writes to a file.",
         lambda case: case.node.saves_nothing or not case.node.settings.save_lost_writes,
     ),
     "unfinished file": Waiver(
         Promise.NO_SILENT_LOSS,
-        "The file is missing if the disk fails, or the node ends, before it is complete.",
+        "The file of dropped writes is missing if the disk fails or the node stops before the file is complete.",
         lambda case: case.node.has_bad_disk or case.node.ended_ms >= case.at_ms,
     ),
     "guarantee given up": Waiver(
         Promise.DURABLE,
-        "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`. A takeover still "
-        "neither passes over a member within reach that has the write in sound files, nor erases such a member before "
-        "it gets `CLUSTER REPLICATE`.",
+        "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`. Even so, if a member "
+        "within reach has a write in undamaged files, a takeover does not promote a member that lacks the write. The "
+        "member that has the write also keeps it until you send that member `CLUSTER REPLICATE`.",
         _is_given_up,
     ),
     "lost majority": Waiver(
@@ -178,8 +178,8 @@ WAIVERS: Final = {
     ),
     "reconfiguration": Waiver(
         Promise.RECOVERY,
-        "A shard can need an operator after one has removed a master or its slots, or has removed a node of this "
-        "shard, taken it over, or switched its `durable-writes`.",
+        "A shard may need manual repair after an operator has removed any master or its slots. The same holds after an "
+        "operator has removed a node of this shard, forced a takeover in it, or switched its `durable-writes`.",
         lambda case: case.checker.operator_acts.has_reconfigured(case.shard),
     ),
 }
