@@ -14,7 +14,8 @@ refused("string after `APPEND`, `SETRANGE`", "SETRANGE", "k", 536870912, "x")
 refused("offset of `SETBIT`, `GETBIT`, `BITFIELD`", "SETBIT", "k", 4294967296, 1)
 refused("field of `BITFIELD`", "BITFIELD", "k", "GET", "u64", 0)
 refused(
-    "table of `LCS`", "LCS", "{k}1", "{k}2", before=("MSET", "{k}1", b"x" * 12000, "{k}2", b"x" * 12000),
+    "working memory of `LCS`, which is 4 bytes times the product of the two strings' lengths",
+    "LCS", "{k}1", "{k}2", before=("MSET", "{k}1", b"x" * 12000, "{k}2", b"x" * 12000),
 )  # fmt: skip
 refused("repeated random members (`SRANDMEMBER key -n`)", "SRANDMEMBER", "k", -10_000_001, before=("SADD", "k", "m"))
 refused("id of a stream entry", "XADD", "k", "18446744073709551616-1", "f", "v")

@@ -40,7 +40,7 @@ def _connections() -> None:
         assert refusal == error_in("connections").encode()
 
 
-@row("wait of a new connection on the plain port")
+@row("time that a new connection to the plain port waits for the shard to have a master")
 def _wait_for_a_master() -> None:
     ours, theirs = socket.socketpair()
     server = Mock(settings=Settings(cluster_node_timeout=1000), timers=Timers(pytest.fail))
@@ -54,10 +54,13 @@ def _wait_for_a_master() -> None:
             now.return_value = now_ms
             server.timers.run_due(now_ms)
             assert len(admission) == waiting
-        assert theirs.recv(1000).startswith(b"-" + error_in("wait of a new connection on the plain port").encode())
+        assert theirs.recv(1000).startswith(
+            b"-"
+            + error_in("time that a new connection to the plain port waits for the shard to have a master").encode()
+        )
 
 
-@row("buffer of a proxied connection")
+@row("data that a replica buffers for a plain-port connection that it proxies to the master")
 def _bytes_of_a_relay() -> None:
     (client, client_side), (master, master_side) = socket.socketpair(), socket.socketpair()
     with ServerHarness() as bench, client, master:
@@ -116,7 +119,9 @@ def _memory_of_all_clients() -> None:
         assert small.ask("PING") == b"+PONG\r\n"
 
 
-@row("input behind a login that waits")
+@row(
+    "further input from a client while the node delays its reply to `AUTH`, as after a wrong password of a shared user"
+)
 def _behind_a_login() -> None:
     with ServerHarness(requirepass="secret") as bench:
         bench.connect()

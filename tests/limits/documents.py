@@ -16,11 +16,11 @@ def refused_json(name: str, document: str, *request: str) -> None:
 _DEEP_AT_THE_END = "[" + '{"a":[]},' * 60_000 + "[" * 128 + "]" * 129
 refused_json("nesting of a JSON document", "1", "JSON.SET", "k", "$", _DEEP_AT_THE_END)
 refused_json("path in a document", "1", "JSON.GET", "k", "a" * 16385)
-refused_json("filters and other parts of a path", "1", "JSON.GET", "k", "$" + "[?@]" * 17)
+refused_json("parts of a path", "1", "JSON.GET", "k", "$" + "[?@]" * 17)
 refused_json("regular expression in a path", '["a"]', "JSON.GET", "k", f"$[?@=~'{'a' * 513}']")
 
 
-@row("time of the regular expressions of a JSON command")
+@row("time that one JSON command spends matching regular expressions")
 def _slow_expression() -> None:
     """The limit is a hundredth here, to save time."""
     with ServerHarness() as bench, patch("cluster.extensions.documents.patterns.MATCHING_MS_MAX", 10):
@@ -33,7 +33,7 @@ def _slow_expression() -> None:
 refused_json("work of a JSON command", str([0] * 10_000), "JSON.GET", "k", "INDENT", " " * 30_000)
 
 
-@row("JSON document, with the new values of a command")
+@row("JSON document, together with the values that a command adds to it")
 def _large_document() -> None:
     """The large text has its real size, and bypasses the socket, so that only its refusal is measured."""
     too_large = b"-ERR a JSON document cannot have more than %d bytes\r\n" % (64 * MIB)

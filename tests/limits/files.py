@@ -30,14 +30,14 @@ def read_rdb(data: bytes) -> None:
     parser.parse()
 
 
-@raises("length or count in an RDB file or `RESTORE`", RdbError)
+@raises("length or count that an RDB file or `RESTORE` payload declares", RdbError)
 def _length_in_an_rdb_file() -> None:
     with pytest.raises(RdbError, match="Bad data format"):
         restore(bytes((RdbType.SET,)) + encode_length(1 << 40) + b"\x0a\0" + bytes(8), check_crc=False)
     read_rdb(b"REDIS0010\0\1k" + encode_length(1 << 40))
 
 
-@raises("chunk", RdbError)
+@raises("chunk: a `RESTORE` payload with many small keys", RdbError)
 def _chunk() -> None:
     read_chunk(bytes(CHUNK_BYTES_MAX + 1), DEFAULTS)
 
@@ -47,12 +47,12 @@ def _compressed_string() -> None:
     read_rdb(b"REDIS0010\0\1k\xc3\5" + encode_length(1 << 30) + b"\0x\xe0\xff\0")
 
 
-@raises("version of an RDB file", RdbError)
+@raises("format version of an RDB file", RdbError)
 def _version_of_an_rdb_file() -> None:
     read_rdb(b"REDIS0080")
 
 
-@raises("database in an RDB file", RdbError)
+@raises("databases in an RDB file", RdbError)
 def _database_in_an_rdb_file() -> None:
     read_rdb(b"REDIS0010\xfe\x10")
 

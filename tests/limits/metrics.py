@@ -28,7 +28,7 @@ def too_many_http_connections() -> None:
         assert [sock.close.called for sock in sockets] == [True] + [False] * 32
 
 
-@row("HTTP connection lifetime")
+@row("lifetime of a connection to the metrics port")
 def slow_http_connection() -> None:
     with ServerHarness() as bench:
         began_ms = clock.monotonic_ms()
@@ -39,20 +39,20 @@ def slow_http_connection() -> None:
         assert sock.close.called
 
 
-@row("HTTP request")
+@row("HTTP request to the metrics port")
 def long_http_request() -> None:
     request = b"GET /live HTTP/1.1\r\nCookie: ".ljust(8192, b"x")
     assert answer(Mock(), request, "127.0.0.1") is None
     assert (answer(Mock(), request + b"x", "127.0.0.1") or b"").startswith(b"HTTP/1.1 431")
 
 
-@row("series of one metric")
+@row("time series of one metric")
 def many_series() -> None:
     page = Page()
     page.add("name", "Text.", {labels(db=number): 1 for number in range(2001)})
     assert page.text().count("\nname{") == 2000
 
 
-@row("label value")
+@row("value of a metric's label")
 def long_label() -> None:
     assert labels(host="x" * 257) == '{host="' + "x" * 256 + '"}'

@@ -60,7 +60,7 @@ def _packet_from_an_unknown_node() -> None:
     assert decoder.sender == PEER  # The bus compares it with the known nodes, see gossip/transport/test_bus.py.
 
 
-@row("unauthenticated bus connections")
+@row("incoming bus connections that have not yet authenticated")
 def _unproven_connections() -> None:
     member, *strangers = [Mock(**{"getsockname.return_value": ("10.0.0.1", 1)}) for _ in range(259)]
     arrivals = [(member, ("10.0.0.2", 1)), *((sock, ("10.0.0.3", 1)) for sock in strangers), BlockingIOError]
@@ -77,7 +77,7 @@ def _unproven_connections() -> None:
     assert [sock for sock in (member, *strangers) if sock.close.called] == strangers[:1]
 
 
-@row("passwords from which the bus derives keys")
+@row("administrators' passwords that authenticate nodes on the bus")
 def _bus_keys() -> None:
     with TemporaryDirectory() as directory:
         keys = MemberKeys(new_state(PEER, 1), Settings(dir=directory), Mock())
@@ -85,7 +85,7 @@ def _bus_keys() -> None:
     assert len(keys.current) == 32
 
 
-@raises("record on an authenticated bus link", BusError)
+@raises("signed block of data on an authenticated bus link", BusError)
 def _record() -> None:
     MessageAuthenticator(b"a", b"b").unwrap(struct.pack(">I", 64 * 1024 + 1))
 
@@ -102,7 +102,7 @@ def _token_file() -> None:
         loaded(f"cluster-token-file {directory}/token")
 
 
-@row("extension of a packet")
+@row("length that an extension field of a bus packet declares")
 def _extension_of_a_packet() -> None:
     data = packet(MessageType.PING, 2264, mflags=MessageFlags.EXT_DATA)
     data = data[:174] + b"\0\1" + data[176:]
@@ -183,7 +183,7 @@ def _open_migrations() -> None:
         capped(lambda: migrations.start([(1 << slot, "a" * 40) for slot in range(257)], 0))
 
 
-@row("events of a node")
+@row("events that a node remembers")
 def _events() -> None:
     kept, node = journal.Journal(), events.Party("a" * 101)
     for at_ms in range(101):
@@ -200,7 +200,7 @@ def _file_of_events() -> None:
         assert len(capped(lambda: event_file.read_events(f"{directory}/file"), 12 * MIB)) == 1
 
 
-@row("shared users, or libraries")
+@row("number of users, or of function libraries, that all nodes share")
 def _shared_records() -> None:
     records = Records()
     records.put(records.changed({b"%d" % number: b"" for number in range(10_000)}, "a"))
@@ -209,10 +209,15 @@ def _shared_records() -> None:
     assert records.changed({b"0": None, b"more": b""}, "a")
 
 
-@row("one shared user or library; all of a kind")
+@row("size of one shared user or library")
+def _shared_value() -> None:
+    with pytest.raises(LimitError, match=str(MIB)):
+        capped(partial(Records().changed, {b"more": bytes(MIB + 1)}, "a"))
+
+
+@row("total size of the shared users, or of the shared libraries")
 def _shared_bytes() -> None:
     records = Records()
     records.put(records.changed({b"%d" % number: bytes(MIB) for number in range(7)}, "a"))
-    for value, limit in ((bytes(MIB + 1), MIB), (bytes(MIB), 8 * MIB)):
-        with pytest.raises(LimitError, match=str(limit)):
-            capped(partial(records.changed, {b"more": value}, "a"))
+    with pytest.raises(LimitError, match=str(8 * MIB)):
+        capped(partial(records.changed, {b"more": bytes(MIB)}, "a"))

@@ -35,11 +35,11 @@ def refused_query(name: str, text: bytes, **smaller_limits: int) -> None:
         assert refusal.value.message.startswith(error_in(name).encode())
 
 
-refused_query("query, with the parameters that stand for words", b"$p")
+refused_query("text of a query, including the values of the `$` parameters that it uses as search terms", b"$p")
 refused_query("tokens in a query", b'"%b"' % (b"x " * 32_768))
 refused_query("nesting of a query", b"-" * 65 + b"x")
 refused_query("wildcard or fuzzy word", b"w'%b'" % (b"*" * 257))
-refused_query("terms that one pattern finds", b"word*", EXPANSIONS_MAX=100)
+refused_query("indexed terms that one pattern matches", b"word*", EXPANSIONS_MAX=100)
 refused_query("work of a query", b"*x|" * 10 + b"x", STEPS_MAX=1000)
 
 
@@ -86,17 +86,24 @@ def _split_into(count: int) -> str:
 
 
 _SLOW_CLOCK = Mock(monotonic_ms=partial(next, itertools.count(0, 2000)))
-refused_result("time of a query", "LOAD", "*", "TIMEOUT", 10**6, parts__clock=_SLOW_CLOCK)
-refused_result("rows of a query in memory", "LOAD", "*", parts__RESULT_BYTES_MAX=500)
-refused_result("arguments of a query", *["VERBATIM"] * 98, requests__ARGUMENTS_MAX=100)
-refused_result("offset and count of its `LIMIT`", "LIMIT", 0, 1_000_001)
 refused_result(
-    "properties of `LOAD` or `GROUPBY`; arguments of `RETURN`", "RETURN", 3073, *"t" * 3073, command="FT.SEARCH"
+    "running time of a query, not counting the time in which the node serves other clients",
+    "LOAD",
+    "*",
+    "TIMEOUT",
+    10**6,
+    parts__clock=_SLOW_CLOCK,
 )
+refused_result("memory for the result rows of a query", "LOAD", "*", parts__RESULT_BYTES_MAX=500)
+refused_result("arguments of a query", *["VERBATIM"] * 98, requests__ARGUMENTS_MAX=100)
+refused_result("offset and count of `LIMIT`", "LIMIT", 0, 1_000_001)
+refused_result("arguments of `RETURN`", "RETURN", 3073, *"t" * 3073, command="FT.SEARCH")
+refused_result("properties of `LOAD`", "LOAD", 1025, *[f"@p{number}" for number in range(1025)])
+refused_result("properties of `GROUPBY`", "GROUPBY", 1025, *["@t"] * 1025)
 refused_result("steps of `FT.AGGREGATE`", *["FILTER", "1"] * 65)
-refused_result("properties of its `SORTBY`", "SORTBY", 9, *["@t"] * 9)
+refused_result("properties of `SORTBY` in `FT.AGGREGATE`", "SORTBY", 9, *["@t"] * 9)
 refused_result(
-    "groups of one row that has lists",
+    "groups that one row joins in `GROUPBY`, one for each combination of the elements of its list properties",
     "APPLY",
     _split_into(101),
     "AS",
@@ -113,13 +120,19 @@ refused_result(
 refused_result("size of `RANDOM_SAMPLE`", "GROUPBY", 0, "REDUCE", "RANDOM_SAMPLE", 2, "@t", 1001)
 refused_result("expression of `APPLY` or `FILTER`", "FILTER", "1+" * 512 + "1")
 refused_result("nesting of an expression", "FILTER", "(" * 65 + "1" + ")" * 65)
-refused_result("string in a function", *["APPLY", "format('%s%s', @t, @t)", "AS", "t"] * 21)
-refused_result("strings from `split`, specifiers of `format`", "APPLY", _split_into(10_001))
+refused_result(
+    "string that a function in an expression takes or builds", *["APPLY", "format('%s%s', @t, @t)", "AS", "t"] * 21
+)
+refused_result("strings that `split` returns", "APPLY", _split_into(10_001))
+refused_result(
+    "time string, time format, or separators of `split` in an expression", "APPLY", f"split(@t, '{',' * 257}')"
+)
+refused_result("specifiers in the template of `format`", "APPLY", f"format('{'%%' * 10_001}')")
 refused_result("cursors of an index", "WITHCURSOR", "COUNT", 1, earlier=128)
 refused_result("memory of all cursors", "WITHCURSOR", "COUNT", 1, earlier=2, cursors__CURSOR_BYTES_MAX=500)
 
 
-@row("wait of a query for the build of its index")
+@row("time that a query waits for the build of its index after a restart or a full sync")
 def _build() -> None:
     """tests/extensions/search/test_builds.py also tries transactions, and the builds without a limit."""
     world = search_cluster.start(1, enable_debug_command="yes")
@@ -131,7 +144,7 @@ def _build() -> None:
     assert 4000 <= world.now_ms - began_ms < 4100
 
 
-@row("wait of a query for other shards")
+@row("time that a query in a cluster waits for another shard")
 def _other_shards() -> None:
     """tests/extensions/search/test_cluster.py also tries the 10 s and the connections."""
     world = search_cluster.start(2)
