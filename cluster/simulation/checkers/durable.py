@@ -14,7 +14,7 @@ The last two apply the promise *Durable* before a further fault turns the mistak
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
 
 from cluster.extensions.durability.records import LogIntegrity, MessageKind, ShardConfig, decode_shard_message
 from cluster.extensions.durability.shard import MODULE_ID
@@ -32,16 +32,11 @@ _ACKNOWLEDGED_TERM: Final = re.compile(rb"DURABLE\r\n\$\d+\r\n[0-9a-f]{40} (\d+)
 _SAVED_VOTE: Final = re.compile(r"durableShard \d;(?P<term>\d+);\d;(?P<chosen>\w*);")
 
 
-class Term(NamedTuple):
-    shard_id: str
-    number: int
-
-
 class DurableElections(Rule):
     def _init_state(self) -> None:
-        self._masters: dict[Term, tuple[Node, int]] = {}
-        """The master of each term, and the time of its election."""
-        self._votes: dict[tuple[Term, str], str] = {}
+        self._masters: dict[tuple[str, int], tuple[Node, int]] = {}
+        """The master of each shard id and term, and the time of its election."""
+        self._votes: dict[tuple[str, int, str], str] = {}
         """The id for which the node with each id has voted."""
         self._configs: dict[Node, ShardConfig] = {}
         self._stored: dict[Node, tuple[int, dict[Item, Value]]] = {}
@@ -69,9 +64,9 @@ class DurableElections(Rule):
 
     def after_iteration(self, node: Node) -> None:
         if node.leads:
-            term = Term(node.shard.shard_config.shard_id, node.shard.term)
-            if self._masters.setdefault(term, (node, self.world.now_ms))[0] is not node:
-                self.world.fail(f"{node} is the second master of term {term.number}")
+            shard_id, term = node.shard.shard_config.shard_id, node.shard.term
+            if self._masters.setdefault((shard_id, term), (node, self.world.now_ms))[0] is not node:
+                self.world.fail(f"{node} is the second master of term {term}")
         if not node.is_durable:
             self._configs.pop(node, None)
             self._stored.pop(node, None)
@@ -94,8 +89,8 @@ class DurableElections(Rule):
 
     def committed(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         if node.leads:
-            for term, (master, elected_ms) in self._masters.items():
-                is_later = term.shard_id == node.shard.shard_config.shard_id and term.number > node.shard.term
+            for (shard_id, term), (master, elected_ms) in self._masters.items():
+                is_later = shard_id == node.shard.shard_config.shard_id and term > node.shard.term
                 if is_later and elected_ms < sent_ms:
                     self.world.fail(f"{node} answers a request for {item} that is later than the election of {master}")
 
@@ -116,11 +111,11 @@ class DurableElections(Rule):
         if shard_message.kind not in (MessageKind.VOTE, MessageKind.REQUEST_VOTE):
             return
         chosen = _id_of(receiver, known_to=sender) if shard_message.kind is MessageKind.VOTE else voter
-        term = Term(shard_message.shard_config.shard_id, shard_message.term)
-        if self._votes.setdefault((term, voter), chosen) != chosen:
-            self.world.fail(f"{sender} votes twice in term {term.number}")
-        if not _has_saved_vote(sender, term.number, chosen):
-            self.world.fail(f"{sender} votes in term {term.number} before that is on disk")
+        shard_id, term = shard_message.shard_config.shard_id, shard_message.term
+        if self._votes.setdefault((shard_id, term, voter), chosen) != chosen:
+            self.world.fail(f"{sender} votes twice in term {term}")
+        if not _has_saved_vote(sender, term, chosen):
+            self.world.fail(f"{sender} votes in term {term} before that is on disk")
 
     # -- streams ----------------------------------------------------------------------------------------
 

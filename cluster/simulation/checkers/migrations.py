@@ -17,8 +17,9 @@ import attrs
 from cluster.simulation.checkers.libraries import codes_on
 from cluster.simulation.checkers.promises import REACH_MS
 from cluster.simulation.checkers.rule import Rule
+from cluster.simulation.checkers.state_history import Versions
 from cluster.simulation.checkers.texts import short
-from cluster.simulation.clients.items import Expiring, Item, Value
+from cluster.simulation.clients.items import Expiring, Value
 from cluster.simulation.machines.node import NODES_CONF, Node
 from cluster.slots import exports, imports
 from cluster.slots.ledger import Entry, Phase
@@ -36,17 +37,10 @@ class ImportAttempt:
     """The target's replicas that have worked since then."""
 
 
-@attrs.define
-class Grant:
-    """The grant of one slot, until its release. Both shards have the keys meanwhile."""
-
-    attempt: str
-    versions: dict[Item, int]
-
-
 class Migrations(Rule):
     def _init_state(self) -> None:
-        self.grants: dict[int, Grant] = {}
+        self.grants: dict[int, tuple[str, Versions]] = {}
+        """The attempt and the versions of each granted slot, until its release. Both shards have the keys meanwhile."""
         self.grant_count = 0
         self.sources: dict[int, Node] = {}
         """The last node that has had an export of each slot."""
@@ -93,10 +87,10 @@ class Migrations(Rule):
         if entry.phase is Phase.GRANTED and self._is_new(entry.attempt, entry.phase):
             self._note_grant(source, entry)
         elif entry.phase is Phase.RELEASED:
-            for slot, grant in self._grants_of(entry.attempt).items():
+            for slot, versions in self._grants_of(entry.attempt).items():
                 del self.grants[slot]
                 if not entry.message:  # Otherwise the move has failed, and a third master has the slot.
-                    self._check_release(source, slot, grant)
+                    self._check_release(source, slot, entry.attempt, versions)
 
     def _check_import(self, target: Node, job: imports.Import) -> None:
         name = job.entry.name
@@ -109,11 +103,11 @@ class Migrations(Rule):
                     self._note_import(slot, target)
             arrival.replicas = [node for node in arrival.replicas if _works_for(node, target)]
         if job.state is imports.State.CLAIMED and self._is_new(name, target):
-            for grant in self._grants_of(name).values():
-                self._require_items(target, grant, f"{target} claims a slot")
+            for versions in self._grants_of(name).values():
+                self._require_items(target, versions, f"{target} claims a slot")
 
-    def _grants_of(self, attempt: str) -> dict[int, Grant]:
-        return {slot: grant for slot, grant in self.grants.items() if grant.attempt == attempt}
+    def _grants_of(self, attempt: str) -> dict[int, Versions]:
+        return {slot: versions for slot, (name, versions) in self.grants.items() if name == attempt}
 
     def ended(self, node: Node) -> None:
         self.poll()
@@ -140,7 +134,7 @@ class Migrations(Rule):
         for slot in self.world.slots:
             if entry.slots >> slot & 1:
                 versions = {item: granted.get(item, 0) for item in checker.replies.items_in(slot)}
-                self.grants[slot] = Grant(entry.attempt, versions)
+                self.grants[slot] = entry.attempt, versions
                 self.grant_count += 1
         awaits_grant = job is not None and job.state is imports.State.REQUESTED and not job.failure
         if arrival and awaits_grant and source.migrations.engine.jobs[entry.name].link is not None:
@@ -173,26 +167,26 @@ class Migrations(Rule):
 
     # -- the claim and the release ----------------------------------------------------------------------
 
-    def _require_items(self, node: Node, grant: Grant, event: str) -> None:
-        for item, version in grant.versions.items():
+    def _require_items(self, node: Node, versions: Versions, event: str) -> None:
+        for item, version in versions.items():
             if not item.has_had(value := item.value_on(node), version):
                 self.world.fail(f"{event}, and {node} has {item} as {short(value)}, which is older than the grant")
 
-    def _check_release(self, source: Node, slot: int, grant: Grant) -> None:
+    def _check_release(self, source: Node, slot: int, attempt: str, versions: Versions) -> None:
         owner, event = self.world.checker.owners.of[slot].node, f"{source} deletes slot {slot}"
         if owner is source:
             self.world.fail(f"{event}, which no other master has claimed")
-        has_answered = owner.claims(slot) and grant.attempt in owner.migrations.engine.finished
+        has_answered = owner.claims(slot) and attempt in owner.migrations.engine.finished
         if not has_answered or owner.is_loading:
             return  # The answer is of a former master, or the source has missed the grant and heard of the claim.
-        self._require_items(owner, grant, event)
-        arrival = self._arrivals.get(grant.attempt)
+        self._require_items(owner, versions, event)
+        arrival = self._arrivals.get(attempt)
         is_importer = arrival is not None and arrival.target is owner
         if arrival and is_importer and not owner.is_durable:
             for replica in arrival.replicas:
                 if _works_for(replica, owner):
-                    self._require_items(replica, grant, event)
-        self.world.checker.files.released(owner, grant.versions, is_undisturbed=is_importer)
+                    self._require_items(replica, versions, event)
+        self.world.checker.files.released(owner, versions, is_undisturbed=is_importer)
 
     # -- starts -----------------------------------------------------------------------------------------
 
