@@ -101,9 +101,11 @@ class DurableElections(Rule):
             self.world.fail(f"{node} asks the masters of other shards for votes")
 
     def on_packet(self, sender: Node, receiver: Node, kind: int, packet: bytes) -> None:
-        """Check a vote. A request for votes is the candidate's own vote."""
-        if kind != MessageType.MODULE or not isinstance(message := decode(packet), Message):
-            return
+        if kind == MessageType.MODULE and isinstance(message := decode(packet), Message):
+            self.on_message(sender, receiver, message)
+
+    def on_message(self, sender: Node, receiver: Node, message: Message) -> None:
+        """Check a decoded message, which tests also pass directly. A request for votes is the candidate's own vote."""
         body, voter = message.body, message.header.sender
         if not isinstance(body, Module) or (body.module_id, body.type) != (MODULE_ID, 0):
             return
