@@ -119,9 +119,7 @@ def _memory_of_all_clients() -> None:
         assert small.ask("PING") == b"+PONG\r\n"
 
 
-@row(
-    "further input from a client while the node delays its reply to `AUTH`, as after a wrong password of a shared user"
-)
+@row("data that a client sends while it waits for a delayed reply to `AUTH`")
 def _behind_a_login() -> None:
     with ServerHarness(requirepass="secret") as bench:
         bench.connect()

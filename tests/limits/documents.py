@@ -33,7 +33,7 @@ def _slow_expression() -> None:
 refused_json("work of a JSON command", str([0] * 10_000), "JSON.GET", "k", "INDENT", " " * 30_000)
 
 
-@row("JSON document, together with the values that a command adds to it")
+@row("size of a JSON document")
 def _large_document() -> None:
     """The large text has its real size, and bypasses the socket, so that only its refusal is measured."""
     too_large = b"-ERR a JSON document cannot have more than %d bytes\r\n" % (64 * MIB)
