@@ -50,7 +50,7 @@ class Clock:
         self.close()
 
     def open(self) -> Self:
-        """Let the servers follow the test's time: now, and before each request of redis-py or valkey-py."""
+        """Send the test's time to the servers now, and again before each request of redis-py or valkey-py."""
         with FOLLOWERS.lock:
             if self._read in FOLLOWERS.sources:
                 raise RuntimeError("this Clock is already open")

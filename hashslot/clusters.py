@@ -185,7 +185,7 @@ class Cluster(ServerSet):
 
     @exclusive
     def fail_over(self, node: AnyServer, *, real: bool = False) -> Server:
-        """Fail a master over to a replica, and return the replica when all nodes agree on it.
+        """Have a replica take over from the master ``node``. Return the new master when all nodes agree on it.
 
         No write is lost, and the old master becomes a replica. With ``real=True``, kill the master and wait until the
         other nodes detect this, which takes a second or two.
@@ -263,11 +263,11 @@ class Cluster(ServerSet):
 
     @exclusive
     def half_migrate(self, key: str | bytes | int, to: AnyServer | None = None) -> Server:
-        """Move half of a slot's keys to another master, and return this master. ``key`` is a key or a slot.
+        """Move half of a slot's keys to another master, and return that master.
 
-        If ``key`` is a key, it is among those that move, so its old master answers ASK. A command with keys on both
-        masters gets TRYAGAIN. :meth:`heal` and :meth:`move_slot` finish the move, also after a failover of either
-        master. In a cluster of durable shards, this method raises ReplyError.
+        ``key`` is a slot number, or a key of the slot. If you pass a key, it is among those that move, so its old
+        master answers ASK. A command with keys on both masters gets TRYAGAIN. :meth:`heal` and :meth:`move_slot` finish
+        the move, also after a failover of either master. In a cluster of durable shards, this method raises ReplyError.
         """
         move = self._plan_move(key, to)
         views = self._migrations.locate(move, self._reachable())

@@ -30,7 +30,7 @@ class Unsupported(unittest.SkipTest):
 
 
 class UnusedFault(UserWarning):
-    """Warns that an injected fault matched no command, or that it failed without ``heal`` reporting the failure.
+    """Warns that an injected fault matched no command, or that a fault failed and no ``heal`` has reported this.
 
     Also raised by a simulated test that sends no requests.
     """

@@ -181,7 +181,7 @@ class FaultInjection(Topology):
 
     @exclusive
     def restart(self, node: AnyServer | None = None) -> Server:
-        """Start a killed server again. Shut down a running one first, so that it saves its data.
+        """Start a server again. If it is still running, this method first shuts it down, so that it saves its data.
 
         The method waits until the server has its proper role and data: a master that was replaced meanwhile has become
         a replica, and a replica has synced if its master can send the data. It raises TimeoutError if this takes over a
@@ -327,11 +327,13 @@ class FaultInjection(Topology):
 
     @exclusive
     def heal(self) -> None:
-        """End all faults except killed servers. Wait until the set is healthy, and the replicas have caught up.
+        """End all faults, and wait until the set is healthy and the replicas have caught up.
 
-        Raises TimeoutError at once if the set evidently cannot become healthy without a killed server or lost data.
-        If a fault has failed or cannot be ended, this ends all the others and then raises FaultError. The next call
-        tries again to end the remaining faults.
+        Killed servers stay down until ``restart``. The method raises TimeoutError at once if the set evidently cannot
+        become healthy, because it needs a killed server or data that has been lost.
+
+        If a fault has failed or cannot be ended, this method ends all the others and then raises FaultError. The next
+        call tries again to end the remaining faults.
         """
         self.find_ended()
         self._stop_threads(only_until_heal=True)

@@ -109,7 +109,7 @@ class Record:
 
     @property
     def cluster_problems(self) -> list[Command]:
-        """The commands that a cluster refuses. Their ``cluster_problem`` says why."""
+        """The commands that a cluster would refuse. Their ``cluster_problem`` says why."""
         return [command for command in self.commands if command.cluster_problem]
 
     def _collect(self) -> None:

@@ -94,7 +94,7 @@ class Replication(ServerSet):
     def fail_over(self, node: AnyServer | None = None) -> Server:
         """Fail over to a replica, and return it when the others follow it. No write is lost.
 
-        ``node`` can only be the master, and exists for symmetry with other sets.
+        You can omit ``node``. If you pass it, as you would in a cluster, it must be the master.
         """
         master = self._disturb(self.master if node is None else node)
         self._require_replica(master)
@@ -200,8 +200,8 @@ class Replication(ServerSet):
 class Sentinel(Replication):
     """A master with replicas, monitored by Sentinels under the name ``service_name``.
 
-    ``nodes`` has the master, then the replicas, then the Sentinels. ``password`` is that of master and replicas,
-    ``sentinel_password`` that of the Sentinels. The directive requirepass sets both.
+    ``nodes`` has the master, then the replicas, then the Sentinels. The option ``password`` protects the master and
+    the replicas, and ``sentinel_password`` protects the Sentinels. The directive requirepass sets both passwords.
     """
 
     service_name = "mymaster"

@@ -100,7 +100,11 @@ class Resettable(Lifecycle):
 
     @contextlib.contextmanager
     def keeping_clients(self) -> Iterator[None]:
-        """Exempt from resets any client that starts to block, subscribe, monitor or track inside this block."""
+        """Return a context manager that protects long-lived clients from later resets.
+
+        A reset normally interrupts clients that are blocked, are subscribed, run MONITOR or use tracking. It spares
+        the clients that entered such a state inside this ``with`` block.
+        """
         before = self._busy_clients()
         yield
         self._kept_clients |= self._busy_clients() - before

@@ -53,7 +53,7 @@ class ServerSet(FaultInjection):
             self.is_disturbed = True
 
     def stop(self) -> None:
-        """Kill all servers and remove their directories, unless the caller gave one."""
+        """Kill all servers. Their files are deleted, unless the set was created with the option ``directory``."""
         self.clocks.leave()
         with self._reporting_faults():
             self._stop_records()

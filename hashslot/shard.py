@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Shard(Cluster):
-    """A durable shard: a master with ``replicas`` replicas, which commits each write to a majority of these nodes.
+    """A durable shard, with one master and ``replicas`` replicas. It commits each write to a majority of these nodes.
 
     Each node has a second port for standalone clients, its plain port, on which it looks like the master. The plain
     ports also answer as Sentinels, under the name ``service_name``. The set's URLs, addresses and clients use the plain
@@ -94,7 +94,7 @@ class Shard(Cluster):
     # Clients ------------------------------------------------------------------------------------------------
 
     def plain(self, node: AnyServer) -> Server:
-        """Return a view of a server with its plain port in ``port``, ``address``, ``url`` and ``client()``."""
+        """Return a view of a server whose ``port``, ``address``, ``url`` and ``client()`` use the plain port."""
         server = self.node(node)
         view = server.twin()
         view.port = self._plain_ports[self.nodes.index(server)]
