@@ -318,7 +318,7 @@ def _restore_options(parser: argparse.ArgumentParser) -> None:
         help="if backup --follow wrote DIR: the time to restore, such as 2027-01-31T14:04:59Z, or latest",
     )
     add("--list", action="store_true", help="show the periods that --at can restore; takes DIR and no address")
-    text = "with --list: show the last restore point before each use of this command or key; repeatable"
+    text = "with --list: show the last restore point before each use of WORD, a Redis command or a key; repeatable"
     add("--find", action="append", default=[], metavar="WORD", help=text)
     add("--slots", metavar="SLOTS", help="only the keys of slots such as 0-99,120")
     add("--match", action="append", default=[], metavar="PATTERN", help="only keys that match, as in SCAN; repeatable")
@@ -331,7 +331,8 @@ def _restore_options(parser: argparse.ArgumentParser) -> None:
     add(
         "--offline",
         action="store_true",
-        help="make a stopped node and its replicas start from FILE; takes the node's DIR and FILE, and no address",
+        help="put FILE into DIR, the directory of a stopped node, so that the node and its replicas start from FILE; "
+        "takes no address",
     )
     add("--dbfilename", metavar="NAME", help="with --offline: file name of the node's snapshot (default dump.rdb)")
     add("--skip-unreadable", action="store_true", help="report and skip corrupt files and values that cannot be loaded")
@@ -432,9 +433,10 @@ def _set_options(parser: argparse.ArgumentParser) -> None:
         "--strict",
         action="store_const",
         const=True,
-        help="refuse the commands and options that the real server of --version lacks",
+        help="accept only the commands and options of the server that --version names",
     )
-    add("--failover-behavior", metavar="NAME", help="hashslot (default in a cluster), no-handover or redis")
+    text = "when a replica replaces its master: hashslot (default in a cluster), no-handover or redis"
+    add("--failover-behavior", metavar="NAME", help=text)
     add(
         "--control-port",
         type=int,
@@ -457,8 +459,12 @@ def _option(flag: str, text: str, **details: Any) -> _AddOptions:
 
 
 _BY_KEY = _option("--key", "choose the node by a key that it holds", dest="node_of", metavar="KEY")
+_PAUSED_BY_KEY = _option("--key", "choose the paused server that was this key's master", dest="node_of", metavar="KEY")
 _STOPPED_BY_KEY = _option(
-    "--key", "choose the master of this key, preferring a killed or paused one", dest="node_of", metavar="KEY"
+    "--key",
+    "choose the killed or paused server that was this key's master, or else the key's current master",
+    dest="node_of",
+    metavar="KEY",
 )
 _UNNOTICED = _option(
     "--unnoticed",
@@ -531,9 +537,10 @@ COMMANDS: dict[str, Command] = {
         "diagnose problems on every node and suggest fixes",
         "doctor 127.0.0.1:7000",
         _doctor_options,
-        more="In addition to what check finds, this reports masters without replicas, replicas that lag or share\n"
-        "their master's host, suspected nodes, clients that hold much memory, settings that a restart would undo,\n"
-        "and differences in settings, member lists, users, functions and versions.\n"
+        more="The command reports everything that 'check' finds. It also reports masters without replicas,\n"
+        "replicas that lag or share their master's host, suspected nodes, clients that hold much memory, and\n"
+        "settings that a restart would undo. It compares the nodes' settings, cluster-members lists, users,\n"
+        "functions and versions.\n"
         "Any problem that currently makes a node refuse its clients is an error.\n"
         "On a standalone Hashslot server, doctor examines only such refusals, saves, memory and safety snapshots\n"
         "(the files that a server writes before it discards keys that no other node is known to have).",
@@ -653,7 +660,8 @@ COMMANDS: dict[str, Command] = {
         "switchover 127.0.0.1:7003",
         _switchover_options,
         more="The command acts on the node at host:port, unless you name another node by its id or address.\n"
-        "With --spread, it shows a plan for all shards, asks for confirmation, and promotes one replica at a time.",
+        "With --spread, the CLI shows a plan for all shards, asks for confirmation, and promotes one replica\n"
+        "at a time.",
     ),
     "shrink": Command(
         "host:port member ...",
@@ -713,8 +721,8 @@ COMMANDS: dict[str, Command] = {
         at_least=2,
         more="A word that begins with two hyphens counts as an option of the CLI, even inside the Redis command, and\n"
         "an unknown option is refused. To send such a word to the nodes, put -- before the Redis command.\n"
-        "A word with one hyphen, such as -1 or -c, is sent to the nodes. However, if you use redis-cli's spelling\n"
-        "--cluster call, every option of redis-cli counts as an option, including -c.\n"
+        "A word with one hyphen, such as -1 or -c, is sent to the nodes. However, if you spell the command as for\n"
+        "redis-cli (--cluster call), the CLI takes redis-cli's options for itself, including -c.\n"
         "Two options, placed before call, read an argument from standard input: -x appends that argument to the\n"
         "command, and -X TAG puts it in the place of the word TAG.",
     ),
@@ -753,7 +761,7 @@ COMMANDS: dict[str, Command] = {
         more="Identify a node by its port, its address, or the role it started in, such as master-2.",
     ),
     "pause": _local("[node]", "suspend a server, leaving its connections open", "pause 7001", _BY_KEY, _NOTICED),
-    "resume": _local("[node]", "resume a paused server", "resume 7001", _STOPPED_BY_KEY),
+    "resume": _local("[node]", "resume a paused server", "resume 7001", _PAUSED_BY_KEY),
     "restart": _local(
         "[node]", "restart a running or killed server", "restart 7001", _STOPPED_BY_KEY, deletes_data=True
     ),

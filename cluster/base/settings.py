@@ -173,9 +173,10 @@ class Settings:
     compatible_with: str = REDIS_7_0  # compatibility mode; see compatibility-modes.md
     # refuse the commands and options that the real server named in `compatible-with` does not have
     strict_compatibility: bool = False
-    # when a replica replaces its master. `redis`: only when Redis would. `no-handover`: also when the master cannot
-    # write to its disk or reach the other masters. `hashslot`: also at the master's shutdown, and soon after its crash.
-    # `cluster-members` and `durable-writes` imply `hashslot`
+    # selects the occasions for a failover. With `redis`, a replica replaces its master only when Redis would do so.
+    # With `no-handover`, it also replaces a master that cannot write to its disk, or cannot reach the other masters.
+    # `hashslot` adds two more occasions: a master hands over its role when it shuts down, and is replaced soon after a
+    # crash. A node with `cluster-members` or `durable-writes` always uses `hashslot`
     failover_behavior: str = ""
     extended_redis_compatibility: bool = False  # identify as Redis in HELLO, INFO and errors
     daemonize: bool = False  # run in the background; the command returns when the server is ready
@@ -222,7 +223,7 @@ class Settings:
     rdbcompression: bool = True  # compress strings in snapshots
     rdbchecksum: bool = True  # CRC64 at the end of snapshots
     rdb_version_check: str = "strict"  # relaxed: try files of newer versions (here always)
-    # where corrupt values are refused. `clients`: in RESTORE; `yes`: also in files
+    # whether to refuse a corrupt value instead of repairing it. `clients`: refuse it in RESTORE; `yes`: also in files
     sanitize_dump_payload: str = "clients"
     dbfilename: str = "dump.rdb"  # file name of the snapshot, in dir
     rdb_del_sync_files: bool = False  # remove snapshots made only for replication
@@ -253,8 +254,8 @@ class Settings:
     repl_disable_tcp_nodelay: bool = False  # send fewer packets at the cost of latency
     repl_backlog_size: int = 1 << 20  # bytes of the command stream kept for partial resynchronisation
     repl_backlog_ttl: int = 3600  # seconds for which a master without replicas keeps the backlog; 0: for ever
-    # data types that a master assumes its Redis or Valkey replicas to support, for replicas that it cannot ask;
-    # `ReJSON-RL` stands for JSON
+    # a master asks its Redis or Valkey replicas which data types they support. If it cannot query a replica, it assumes
+    # the types in this list; `ReJSON-RL` stands for JSON
     replica_types: str = ""
     replica_priority: int = 100  # Sentinel promotes the replica with the lowest value; 0: never promote this replica
     # save the writes that a failover loses, and write a snapshot before discarding keys that no other node is known to
@@ -272,7 +273,7 @@ class Settings:
     propagation_error_behavior: str = "ignore"
     # for tests: microseconds to sleep after each loaded key; -N: one microsecond for every N keys
     key_load_delay: int = 0
-    # bytes that a node loads before it begins to answer its waiting clients with LOADING
+    # a node that loads its data answers no client until it has read this many bytes, and then answers with LOADING
     loading_process_events_interval_bytes: int = 2 << 20
 
     # --- Security
@@ -297,8 +298,8 @@ class Settings:
     lazyfree_lazy_eviction: bool = False  # free evicted values in the background
     # free the large values of expired keys in the background, and replicate each expiry as UNLINK
     lazyfree_lazy_expire: bool = False
-    # replicate some implicit deletions as UNLINK instead of DEL, except in the mode `redis-7.0`. Values are freed in
-    # the background whatever this setting says
+    # if SPOP takes all members of a set, or RESTORE replaces a key with an expired one, replicate the deletion as
+    # UNLINK instead of DEL, except in the mode `redis-7.0`. Values are freed in the background with either setting
     lazyfree_lazy_server_del: bool = False
     lazyfree_lazy_user_del: bool = False  # DEL works like UNLINK
     lazyfree_lazy_user_flush: bool = False  # FLUSHALL works like FLUSHALL ASYNC
@@ -333,20 +334,21 @@ class Settings:
     cluster_enabled: bool = False  # enable cluster mode
     cluster_config_file: str = "nodes.conf"  # file of the cluster's state, kept by the node itself
     cluster_port: int = 0  # port of the bus; 0: port + 10000
-    cluster_token: tuple[bytes, ...] = ()  # shared secret for the cluster bus; see cluster-token.md
+    # shared secret for the cluster bus; the word `none` means that there is no token; see cluster-token.md
+    cluster_token: tuple[bytes, ...] = ()
     cluster_token_file: TokenFile | None = None  # file that contains the cluster token; CONFIG SET reads the file again
     # `no` lets nodes on other machines connect to the bus of a node that has no password
     cluster_bus_port_protected_mode: bool = True
-    # admit every node to the bus even if it cannot prove a password, as a downgrade to Redis or Valkey needs. A
-    # `cluster-token` is still required if it is set
+    # admit a node to the bus even if it cannot prove that it knows a password. Set this before you switch back to Redis
+    # or Valkey. If `cluster-token` is set, nodes still need the token
     cluster_bus_open: bool = False
     cluster_members: tuple[str, ...] = ()  # addresses of the nodes that form a cluster by themselves; see bootstrap.md
     cluster_replicas: int = 0  # replicas per master in the shards that are formed from `cluster-members`
     # with `cluster-members`: a node that has just started takes over from its master if that spreads the masters more
     # evenly across zones
     cluster_even_zones: bool = True
-    # with `cluster-members`: the most seconds for which a node keeps serving after SIGTERM, while its shard needs it;
-    # -1: 7 seconds if the node has an AOF, and otherwise no delay
+    # with `cluster-members`: after SIGTERM, a node delays its shutdown while its shard cannot do without it, for at
+    # most this many seconds; -1: 7 seconds if the node has an AOF, and otherwise no delay
     cluster_stop_wait: int = -1
     # the *plain port*, on which a durable shard serves clients that lack cluster support; 0: off; see plain-port.md
     cluster_plain_port: int = 0
@@ -372,12 +374,12 @@ class Settings:
     durable_writes: str = "no"
     # a replica is not elected if its data is older than about this many node timeouts; 0: no limit
     cluster_replica_validity_factor: int = 10
-    # a replica migrates to a master without replicas only if its own master keeps this many
+    # a replica migrates to a master without replicas only if its own master keeps at least this many replicas
     cluster_migration_barrier: int = 1
     cluster_allow_replica_migration: bool = True  # enable replica migration
     cluster_require_full_coverage: bool = True  # serve nothing while a slot has no owner
     cluster_replica_no_failover: bool = False  # never stand for election
-    cluster_replica_priority: int = 0  # among replicas with the same data, the lowest value is promoted
+    cluster_replica_priority: int = 0  # if replicas have the same data, the one with the lowest value is promoted
     cluster_allow_reads_when_down: bool = False  # serve reads while the cluster is down
     cluster_allow_pubsubshard_when_down: bool = True  # serve shard channels while the cluster is down
     cluster_link_sendbuf_limit: int = 0  # bytes queued for a bus link before it is closed; 0: no limit
@@ -402,8 +404,8 @@ class Settings:
     cluster_config_save_behavior: str = "sync"  # whether Valkey exits if it cannot save nodes.conf
     # finished slot migrations that CLUSTER GETSLOTMIGRATIONS lists, up to 1000
     cluster_slot_migration_log_max_len: int = 1000
-    # the source of an atomic slot migration pauses writes for the final step once at most this many bytes are unsent. A
-    # value below 64 KB counts as 64 KB; -1: pause however much is unsent
+    # the source of an atomic slot migration pauses writes for the final step. It begins that pause when no more than
+    # this many bytes remain to be sent. A value below 64 KB counts as 64 KB; -1: no limit
     slot_migration_max_failover_repl_bytes: int = 0
     cluster_compatibility_sample_ratio: int = 0  # percent of commands that Redis 8 checks for use in a cluster
 
@@ -419,8 +421,9 @@ class Settings:
     # --- Observability
     slowlog_log_slower_than: int = 10_000  # SLOWLOG records commands that take this many µs or more; negative: off
     slowlog_max_len: int = 128  # entries kept by SLOWLOG
-    commandlog_request_larger_than: int = 1024 * 1024  # bytes from which COMMANDLOG records a request; -1: never
-    commandlog_reply_larger_than: int = 1024 * 1024  # bytes from which COMMANDLOG records a reply; -1: never
+    # COMMANDLOG records requests of this many bytes or more; -1: off
+    commandlog_request_larger_than: int = 1024 * 1024
+    commandlog_reply_larger_than: int = 1024 * 1024  # COMMANDLOG records replies of this many bytes or more; -1: off
     commandlog_large_request_max_len: int = 128  # large requests kept by COMMANDLOG
     commandlog_large_reply_max_len: int = 128  # large replies kept by COMMANDLOG
     latency_monitor_threshold: int = 0  # LATENCY records events that take this many ms or more; 0: off
@@ -429,20 +432,20 @@ class Settings:
     watchdog_period: int = 0  # ms after which a stuck main loop is logged; 0: never
 
     # --- Encodings
-    hash_max_listpack_entries: int = 512  # most fields in a compact hash
-    hash_max_listpack_value: int = 64  # most bytes of a field or value in a compact hash
-    # most elements of a list node in snapshots and DUMP; -1 to -5 limit the node's size instead, to between 4 KB and 64
-    # KB
+    hash_max_listpack_entries: int = 512  # maximum number of fields in a compact hash
+    hash_max_listpack_value: int = 64  # maximum size in bytes of a field or value in a compact hash
+    # maximum number of elements of a list node in snapshots and DUMP; -1 to -5 limit the node's size instead, to
+    # between 4 KB and 64 KB
     list_max_listpack_size: int = -2
     list_compress_depth: int = 0  # nodes left uncompressed at either end of a list; 0: all (here always all)
-    set_max_intset_entries: int = 512  # most members in a compact set of integers
-    set_max_listpack_entries: int = 128  # most members in a set for which OBJECT ENCODING reports `listpack`
-    set_max_listpack_value: int = 64  # most bytes of a member in such a set
-    zset_max_listpack_entries: int = 128  # most members in a compact sorted set
-    zset_max_listpack_value: int = 64  # most bytes of a member in a compact sorted set
-    hll_sparse_max_bytes: int = 3000  # most bytes of a sparse HyperLogLog
-    stream_node_max_bytes: int = 4096  # most bytes of a stream node; 0: no limit
-    stream_node_max_entries: int = 100  # most entries in a stream node; 0: no limit
+    set_max_intset_entries: int = 512  # maximum number of members in a compact set of integers
+    set_max_listpack_entries: int = 128  # OBJECT ENCODING reports `listpack` for a set of up to this many members
+    set_max_listpack_value: int = 64  # maximum size in bytes of a member in such a set
+    zset_max_listpack_entries: int = 128  # maximum number of members in a compact sorted set
+    zset_max_listpack_value: int = 64  # maximum size in bytes of a member in a compact sorted set
+    hll_sparse_max_bytes: int = 3000  # maximum size in bytes of a sparse HyperLogLog
+    stream_node_max_bytes: int = 4096  # maximum size in bytes of a stream node; 0: no limit
+    stream_node_max_entries: int = 100  # maximum number of entries in a stream node; 0: no limit
     # seconds for which `XADD … IDMP` remembers a message, to detect a duplicate; as in Redis 8.8
     stream_idmp_duration: int = 100
     stream_idmp_maxsize: int = 100  # messages of each producer that `XADD … IDMP` remembers; as in Redis 8.8

@@ -42,7 +42,7 @@ class CompatMode:
         self.has_valkey_words: Final = valkey  # Errors, help and the log use Valkey's terms, such as "primary".
         # The `lazyfree-lazy-*` directives default to `yes`, and `repl-backlog-size` defaults to 10 MB.
         self.has_valkey_defaults: Final = valkey
-        # The server whose format is used to save hashes that have expiring fields.
+        # Hashes with expiring fields are saved in the format of this server.
         self.family: Final = Family.VALKEY if valkey else Family.REDIS
 
         # --- Additions disabled by `strict-compatibility`
@@ -54,7 +54,7 @@ class CompatMode:
         self.has_shutdown_failover: Final = valkey  # The real server has SHUTDOWN FAILOVER.
 
         # --- Keys and strings
-        # SET has the option IFEQ even with `strict-compatibility yes`. Without that setting, every mode has it.
+        # `strict-compatibility yes` leaves the option IFEQ of SET enabled. By default, every mode has that option.
         self.has_ifeq: Final = valkey
         self.msetex_errors: Final = (  # MSETEX refuses a bad number of keys, and too few keys, with these errors.
             (b"ERR invalid numkeys value or out of range", b"ERR syntax error")
@@ -122,7 +122,7 @@ class CompatMode:
         self.waits_for_own_writes: Final = newer  # WAIT omits what others wrote before the client's last command.
         # `client-query-buffer-limit` also counts the commands that are queued after MULTI.
         self.limits_whole_input: Final = newer
-        # When `maxmemory` is reached, MULTI still queues the commands that need no memory.
+        # When `maxmemory` is reached, a client can still queue commands that need no memory, such as GET, after MULTI.
         self.queues_at_maxmemory: Final = newer
         self.not_in_transaction: Final = (  # MULTI refuses a forbidden command with this error.
             b"ERR Command '{name}' not allowed inside a transaction"
@@ -153,7 +153,8 @@ class CompatMode:
         self.has_server_api: Final = valkey
         self.scripts_have_clock: Final = newer  # Scripts have `os.clock`.
         self.has_script_show: Final = valkey  # SCRIPT HELP lists SHOW.
-        self.eval_scripts_max: Final = 500 if newer else 0  # The most scripts from EVAL that are cached (0: no limit).
+        # The script cache keeps at most this many scripts from EVAL (0: no limit).
+        self.eval_scripts_max: Final = 500 if newer else 0
         self.time_stands_still_in_scripts: Final = newer  # TIME is frozen during a script.
         # A script may pass BLOCK to XREAD and XREADGROUP, which then reply without blocking.
         self.xread_takes_block_in_scripts: Final = newer
@@ -210,7 +211,7 @@ class CompatMode:
         self.replica_type_field: Final = ",type=replica" if valkey else ""  # INFO adds this to a replica.
 
         # --- Commands in a cluster
-        # MOVE is not refused in cluster mode, even if `cluster-databases` is 1.
+        # MOVE is allowed in cluster mode even if `cluster-databases` is 1.
         self.has_cluster_databases: Final = valkey
         self.counts_unusable_databases: Final = not newer  # `databases` bounds an index in a cluster too.
         # SORT accepts patterns after BY and GET if their keys are in the same slot as the sorted key.
