@@ -75,5 +75,6 @@ def status(server: Server) -> str:
         "node_id": myself.node_id if myself else "",
         "master_id": myself.master.node_id if myself and myself.master else "",
         "claims": _claims(server),
+        "known_ids": " ".join(server.cluster.nodes) if server.cluster and _is_cluster_master(server) else "",
     }
     return "".join(info_line(name, value) for name, value in fields.items())

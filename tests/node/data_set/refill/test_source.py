@@ -83,4 +83,5 @@ def test_refill_status_of_a_master_in_a_cluster_offers_its_data_and_names_the_cl
     found = report(home)
 
     assert (found.is_master, found.is_offered, found.claims) == (True, True, ((7, 0b10011),))
+    assert set(found.known_ids) == {found.node_id, "a" * 40}
     assert not home.server.data.may_refill_master()
