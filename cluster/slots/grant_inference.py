@@ -22,11 +22,15 @@ class GrantInference:
     def __init__(self, ctx: MigrationContext, entry: Entry) -> None:
         self._ctx, self._slots, self._peer = ctx, entry.slots, entry.peer
         self._is_claimed = True
+        self._orphans = 0
 
     def refresh(self) -> bool:
-        """Note whether another master claims any of the slots. Return whether that has changed."""
-        was_claimed, self._is_claimed = self._is_claimed, bool(self._ctx.owners.claimed(self._slots))
-        return self._is_claimed != was_claimed
+        """Note whether another master claims any of the slots, and which none claims. Return True after a change."""
+        before = self._is_claimed, self._orphans
+        self._is_claimed = bool(self._ctx.owners.claimed(self._slots))
+        may_have_orphans = self._is_claimed and not self._is_source_durable()
+        self._orphans = self._ctx.owners.unclaimed(self._slots) if may_have_orphans else 0
+        return (self._is_claimed, self._orphans) != before
 
     def has_former_master_taken(self) -> bool:
         """Return whether this shard's former master claimed the slots, because a forced failover raced with the grant.
@@ -50,7 +54,15 @@ class GrantInference:
         Suppose that replica B1 saves during an import, and that its master B finishes it and passes one slot on. If B1
         takes over with that snapshot, the claim to this one slot must not cost the only keys of all the others.
         """
-        return 0 if self._is_source_durable() else self._ctx.owners.unclaimed(self._slots)
+        return self._orphans
+
+    def may_orphans_have_owner(self) -> bool:
+        """Return whether a master that this node does not hear may have received the slots that seem unclaimed.
+
+        Suppose that source A keeps the slots, and later moves one to C. If this node took that slot before it has heard
+        C's claim, its new epoch would replace C's keys with those of the abandoned import.
+        """
+        return bool(self._orphans) and self._ctx.owners.is_any_other_master_silent()
 
     def _is_source_durable(self) -> bool:
         source = self._ctx.owners.master_of(self._peer)

@@ -224,7 +224,7 @@ class Import(Job):
             self._spare_own_slots(self.failure)
         elif self._is_granted or self._inference.has_former_master_taken():
             self._claim_late()
-        elif self._inference.is_source_down():
+        elif self._inference.is_source_down() or self._inference.may_orphans_have_owner():
             self._entered()
         elif self._inference.has_source_kept(self._age_ms()):
             if orphans := self._inference.orphans():

@@ -332,6 +332,20 @@ def test_import_in_doubt_takes_the_slots_that_nobody_claims_and_drops_only_the_o
     assert (bench.owners.own, bench.job.entry.slots) == (own, SLOTS & ~own)
 
 
+@pytest.mark.parametrize(("is_silent", "wait_ms"), [(False, 2), (True, 2 * DOUBT_MS)])
+def test_import_in_doubt_leaves_a_slot_to_a_third_master_whose_claim_is_late(is_silent: bool, wait_ms: int) -> None:
+    bench = found(Phase.COMPLETE)
+    bench.owners.of_peer, bench.owners.is_third_silent = SLOTS, is_silent
+    bench.step()
+    bench.step(DOUBT_MS - 1)
+
+    bench.owners.of_peer = HALF
+    assert [bench.step(), bench.step(wait_ms)] == [State.IN_DOUBT, State.IN_DOUBT]
+    bench.owners.of_third = SLOTS & ~HALF
+
+    assert [bench.step(), bench.step(DOUBT_MS + 1), bench.owners.own] == [State.IN_DOUBT, State.DELETING, 0]
+
+
 @pytest.mark.parametrize(("of_peer", "result"), [(SLOTS, State.DELETING), (0, State.CLAIMED)])
 def test_import_in_doubt_decides_by_claims_only_after_the_source_has_worked_for_long(
     of_peer: int, result: State

@@ -79,6 +79,12 @@ class SlotOwners:
             slots &= ~node.slot_bits | state.not_claimed
         return slots
 
+    def is_any_other_master_silent(self) -> bool:
+        """Return whether a master of another shard does not work, so that its claims are unknown."""
+        state = self._ctx.state
+        others = [node for node in state.nodes.values() if node.is_master and node.shard_id != state.myself.shard_id]
+        return not all(map(_is_working_master, others))
+
     def is_claimed_by_former_master(self, slots: int) -> bool:
         """Return whether a master that this one has replaced claims all these slots.
 
@@ -121,8 +127,7 @@ class SlotOwners:
         node = self._master(peer)
         if node is None:
             return None
-        has_answered = node.answered_link_created_ms != 0  # Before that, its kind and its claims are unknown.
-        is_working = node.is_master and node.has_address and has_answered and not node.is_suspected
+        is_working = _is_working_master(node)
         return Master(node.node_id, is_working, node.is_hashslot, node.rules, is_replica=not node.is_master)
 
     def _master(self, peer: Peer) -> Node | None:
@@ -188,3 +193,8 @@ class SlotOwners:
         state, successor = self._ctx.state, self._master(peer)
         if not state.myself.slot_count and not state.importing and successor is not None and successor.is_master:
             my_role.on_last_slot_migrated(self._ctx, successor)
+
+
+def _is_working_master(node: Node) -> bool:
+    has_answered = node.answered_link_created_ms != 0  # Before that, its kind and its claims are unknown.
+    return node.is_master and node.has_address and has_answered and not node.is_suspected

@@ -57,3 +57,16 @@ def test_slot_is_unclaimed_without_an_owner_or_if_its_owner_has_given_it_up() ->
     bench.state.not_claimed = 1 << 2
 
     assert SlotOwners(bench.engine.context).unclaimed(0b0111) == 0b0101
+
+
+@pytest.mark.parametrize(("has_answered", "is_of_my_shard"), [(False, False), (True, False), (False, True)])
+def test_master_of_another_shard_is_silent_until_it_has_answered(has_answered: bool, is_of_my_shard: bool) -> None:
+    bench = EngineHarness()
+    master = bench.peer("a", epoch=1)
+    master.answered_link_created_ms = int(has_answered)
+    if is_of_my_shard:
+        master.own_shard_id = bench.state.myself.shard_id
+
+    is_silent = SlotOwners(bench.engine.context).is_any_other_master_silent()
+
+    assert is_silent == (not has_answered and not is_of_my_shard)
