@@ -31,10 +31,11 @@ _SENDERS: Final = (
 
 
 class Clock:
-    """The clock of this process and of all its sets. Use it as a context manager, or call ``open`` and ``close``.
+    """Controls the time in the test's process, and on all servers that this process has started, except Sentinels.
 
-    While it is open, the servers follow the test's time. The test changes that time with the methods here, or with
-    freezegun, time-machine or a mock of ``time.time``. A Clock may be opened while another one is open.
+    A Clock is open inside a ``with`` block, or between the calls of ``open`` and ``close``. While it is open,
+    the servers follow the test's time. The test changes that time with the methods here, or with freezegun,
+    time-machine or a mock of ``time.time``. You may open a Clock while another one is open.
     """
 
     def __init__(self) -> None:

@@ -123,8 +123,9 @@ class Cluster(ServerSet):
     def client(self, **options: Any) -> RedisCluster:
         """Return a ``redis.cluster.RedisCluster``.
 
-        This client finds a new master at once, even if the test has frozen time. With its default settings, redis-py 8
-        would look for a new master only once per second.
+        After a failover, this client finds the new master at once. With its default settings, redis-py 8 would look
+        for a new master only once per second. If a test had stopped the clock, for example with freezegun, that second
+        would never pass.
         """
         from redis.cluster import ClusterNode, RedisCluster
 

@@ -22,7 +22,10 @@ class ReplyError(Exception):
 
 
 class FaultError(RuntimeError):
-    """Raised when a fault has failed after its injection, or when ``heal`` cannot end one."""
+    """Raised when an injected fault could not be carried out to its end, or when ``heal`` cannot end a fault.
+
+    For example, a test starts a slot migration as a fault, and an error later stops that migration.
+    """
 
 
 class Unsupported(unittest.SkipTest):
@@ -30,9 +33,13 @@ class Unsupported(unittest.SkipTest):
 
 
 class UnusedFault(UserWarning):
-    """Warns that an injected fault matched no command, or that a fault failed and no ``heal`` has reported this.
+    """Warns that a test has not experienced a fault that it asked for.
 
-    Also raised by a simulated test that sends no requests.
+    Either the fault was meant for a command that no client sent, or it could not be carried out to its end and no call
+    of ``heal`` has reported this.
+
+    If a test under ``simulate`` sends no requests at all, no fault can affect it. In that case, UnusedFault is raised
+    as an exception, and the test fails.
     """
 
 
@@ -41,8 +48,10 @@ class UnrepeatableRun(UserWarning):
 
 
 class LeakedState(UserWarning):
-    """Warns that state left over from an earlier run has changed a simulated application's requests.
+    """Warns that the runs of a simulated test are not independent of each other.
 
+    ``simulate`` runs a test many times against simulated servers. This warning means that one run seems to have left
+    state in your application or fixtures, such as a cache or database rows, which changed the requests of a later run.
     Such state may hide a bug.
     """
 

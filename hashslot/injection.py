@@ -332,8 +332,9 @@ class FaultInjection(Topology):
         Killed servers stay down until ``restart``. The method raises TimeoutError at once if the set evidently cannot
         become healthy, because it needs a killed server or data that has been lost.
 
-        If a fault has failed or cannot be ended, this method ends all the others and then raises FaultError. The next
-        call tries again to end the remaining faults.
+        This method raises FaultError if it cannot end a fault, or if an error has stopped a fault that ran in the
+        background, such as a slot migration. It ends all other faults first. The next call tries again to end the
+        remaining faults.
         """
         self.find_ended()
         self._stop_threads(only_until_heal=True)

@@ -94,7 +94,8 @@ class Replication(ServerSet):
     def fail_over(self, node: AnyServer | None = None) -> Server:
         """Fail over to a replica, and return it when the others follow it. No write is lost.
 
-        You can omit ``node``. If you pass it, as you would in a cluster, it must be the master.
+        ``node`` is the master to be replaced, not the replica that takes over. This set has only one master, so you
+        can omit it. The argument exists so that the same call also works on a ``Cluster``.
         """
         master = self._disturb(self.master if node is None else node)
         self._require_replica(master)
@@ -201,7 +202,8 @@ class Sentinel(Replication):
     """A master with replicas, monitored by Sentinels under the name ``service_name``.
 
     ``nodes`` has the master, then the replicas, then the Sentinels. The option ``password`` protects the master and
-    the replicas, and ``sentinel_password`` protects the Sentinels. The directive requirepass sets both passwords.
+    the replicas, and ``sentinel_password`` protects the Sentinels. To give all of them the same password, you can
+    instead pass ``directives={"requirepass": ...}``.
     """
 
     service_name = "mymaster"

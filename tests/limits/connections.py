@@ -119,7 +119,7 @@ def _memory_of_all_clients() -> None:
         assert small.ask("PING") == b"+PONG\r\n"
 
 
-@row("data that a client sends while it waits for a delayed reply to `AUTH`")
+@row("data that a client sends after `AUTH`, while the node delays its reply (see below)")
 def _behind_a_login() -> None:
     with ServerHarness(requirepass="secret") as bench:
         bench.connect()

@@ -37,7 +37,7 @@ def _length_in_an_rdb_file() -> None:
     read_rdb(b"REDIS0010\0\1k" + encode_length(1 << 40))
 
 
-@raises("chunk: a `RESTORE` payload with many small keys", RdbError)
+@raises("payload of `RESTORE … CHUNK`, a Hashslot extension that restores many small keys at once", RdbError)
 def _chunk() -> None:
     read_chunk(bytes(CHUNK_BYTES_MAX + 1), DEFAULTS)
 

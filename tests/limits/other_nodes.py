@@ -77,7 +77,7 @@ def _unproven_connections() -> None:
     assert [sock for sock in (member, *strangers) if sock.close.called] == strangers[:1]
 
 
-@row("administrators' passwords that authenticate nodes on the bus")
+@row("passwords with which nodes can authenticate each other on the bus (see below)")
 def _bus_keys() -> None:
     with TemporaryDirectory() as directory:
         keys = MemberKeys(new_state(PEER, 1), Settings(dir=directory), Mock())
@@ -102,7 +102,7 @@ def _token_file() -> None:
         loaded(f"cluster-token-file {directory}/token")
 
 
-@row("length that an extension field of a bus packet declares")
+@row("declared length of an extension field in a bus packet")
 def _extension_of_a_packet() -> None:
     data = packet(MessageType.PING, 2264, mflags=MessageFlags.EXT_DATA)
     data = data[:174] + b"\0\1" + data[176:]
