@@ -95,6 +95,17 @@ def test_forgotten_node_extension_removes_nodes_except_the_receiver_its_master_a
     assert pong.forgotten == (() if compat_mode == "redis-7.0" else ((gone.node_id, 30),))
 
 
+def test_ban_of_a_node_that_has_been_added_again_does_not_spread() -> None:
+    bench = EngineHarness(compatible_with="valkey-9.1")
+    sender, gone = map(bench.peer, "ab")
+    ban = ((gone.node_id, 30),)
+    assert answer(bench, sender, Gossip(shard_id=SHARD, forgotten=ban)).forgotten == ban
+
+    bench.peer("b")
+
+    assert answer(bench, sender, Gossip(shard_id=SHARD)).forgotten == ()
+
+
 @pytest.mark.parametrize(
     ("flags", "shard_id", "is_removed"),
     [
