@@ -66,7 +66,7 @@ def restore_snapshot(world: World, masters: list[Node], pause_ms: int, *options:
     """Copy a master's dump.rdb, stop the master later, and start it from the copy. Expect the content of the copy.
 
     The options are those of SHUTDOWN. A data set without keys is never a backup, so the step ends early then. After a
-    promotion, only a declared restore wins.
+    promotion, or if the master has not saved since the copy, only a declared restore wins.
     """
     yield from _restore(world, masters[0], pause_ms, options, is_declared=False)
 
@@ -86,14 +86,15 @@ def _restore(world: World, master: Node, pause_ms: int, options: Sequence[str], 
     yield Wait(400)
     with world.clients.stopped():
         yield from stop(world, [master], *options)
+        is_own = not master.settings.appendonly and master.disk.read(_SNAPSHOT) == backup
         _put_in_place(master, backup)
         if is_declared:
             master.disk.write(master.record_path, RESTORE)
         yield Wait(pause_ms)
         master.start()
         world.converge()
-        if not is_declared and world.checker.roles[master].links:
-            return  # It has been replaced.
+        if not is_declared and (is_own or world.checker.roles[master].links):
+            return  # No file has changed, or the master has been replaced.
         for item, value in values.items():
             world.checker.replies.expect(item, [value])
 
