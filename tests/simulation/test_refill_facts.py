@@ -104,7 +104,16 @@ def test_copy_of_a_directory_on_another_host_serves_its_own_data(original: str) 
     assert numbers_on(copy, SLOT) == [0]
 
 
-@pytest.mark.parametrize("name", ["dead-link-hides-replica", "takeover-hides-replica", "shared-record-lacks-master"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "dead-link-hides-replica",
+        "takeover-hides-replica",
+        "shared-record-lacks-master",
+        "old-answer-hides-replica",
+        "missed-rollback-hides-replica",
+    ],
+)
 def test_master_refills_in_the_script_of_a_mutation_that_would_hide_its_replica(name: str) -> None:
     (row,) = [each for each in MUTATIONS if each.name == name]
 

@@ -106,6 +106,17 @@ class HistoryTracker:
         stream.add_ancestor(self._branch)
         return self._branch
 
+    def resume_branch(self, position: Span) -> None:
+        """Move the loaded data to the position that :meth:`branch` has given to it in an earlier process.
+
+        A replica learns of that position only from a full sync. Suppose that master A starts on a backup, and restarts
+        before replica B, which has the same data, has connected. If B continued from the offset of the snapshot, it
+        would seem to have diverged at A's next crash, and A would not refill from it.
+        """
+        self.branch(position)
+        if not self._server.loader.is_replica():
+            self._stream.clear_replication_id2()
+
     def leave_branch(self) -> None:
         """Return to the position of the files, because this node becomes a replica. It has no write to lose."""
         self._branch = None

@@ -75,7 +75,7 @@ class OwnFiles:
         server, tracker = self._server, self._server.data.history_tracker
         self.loaded = files
         if not files.is_aof and (position := parse_span(self._record.branch)) is not None:
-            tracker.branch(position)
+            tracker.resume_branch(position)
         if not files.is_aof and server.loader.is_replica() and self._record.data_source != NONE:
             server.replication.state.adopt_data_source(self._record.data_source)
         # Files without a position get one too, so that a replica can later prove that it descends from them.

@@ -161,8 +161,10 @@ class Refill:
         if self._delays_clients:
             await self._hear_callers()
         while True:
+            asked_ms = clock.monotonic_ms()
             reports, absent = await self._survey(search)
-            decision = search.decide(reports, clock.monotonic_ms(), is_any_absent=bool(absent))
+            now_ms = clock.monotonic_ms()
+            decision = search.decide(reports, now_ms, is_any_absent=bool(absent), age_ms=now_ms - asked_ms)
             if decision is Verdict.SERVE:
                 unheard = absent + [_name(address) for address, report in reports.items() if report.is_refused]
                 if unheard and patience_ms(search.master, None):

@@ -289,4 +289,31 @@ MUTATIONS = [
             burst 30 15; send m BGSAVE; until m no-child 200
         """,
     ),
+    Mutation(
+        "old-answer-hides-replica",
+        "cluster/node/data_set/refill/starting_master.py",
+        "age_ms=now_ms - asked_ms",
+        "age_ms=0",
+        "a master that has waited for a silent replica passes over another one, because of an outdated answer",
+        "dense-restarts",
+        600071,
+        script="""
+            servers 3; clients log wait; name master0 =m; name replica-of-m =r; burst 60 20; wait 15; cut-power m
+            start m; slow-down 20; wait 114; partition r; until m serving 12000
+        """,
+    ),
+    Mutation(
+        "missed-rollback-hides-replica",
+        "cluster/node/data_set/records/history_tracker.py",
+        "            self._stream.clear_replication_id2()",
+        "            pass",
+        "a master never refills from a replica that has missed its rollback, and has then resynced partially",
+        "dense-restarts",
+        600076,
+        script="""
+            set appendonly no; servers 2; clients log; name node0 =m; burst 60 20; wait 40; writes off; wait 20
+            send m SAVE; lock-out node1; send m SET other 1; stop m NOSAVE; start m; until m serving; kill m
+            start m; let-in node1; until m serving 5000; wait 1100; writes on; burst 60 20; wait 40; kill m
+        """,
+    ),
 ]
