@@ -8,7 +8,7 @@ from cluster.base.errors import CommandError
 from cluster.simulation.clients.keys import tag_of
 from cluster.simulation.machines.cli import contact
 from cluster.simulation.machines.node import PORT, Node
-from cluster.simulation.script import perform
+from cluster.simulation.script import Script, perform, run, steps_in
 from cluster.simulation.world import World
 
 pytestmark = pytest.mark.ci
@@ -213,3 +213,13 @@ def test_getkeysinslot_refuses_a_user_who_may_not_select_the_database_with_the_r
 
     with pytest.raises(CommandError, match="NOPERM"):
         source.command("CLUSTER", "GETKEYSINSLOT", SLOT, 10)
+
+
+def test_restart_of_the_target_does_not_make_the_checker_forget_what_the_source_has_lost_in_a_power_cut() -> None:
+    steps = """
+        cluster 2 2 1; clients log two-writers; call-operator; burst 60 20; wait 16; slow-down 30; burst 300 40
+        meanwhile move-keys; wait 5; name source =m; cut-power m; start m; until m ready; cut-power target; wait 167
+        start nodes
+    """
+
+    run(Script(600079, steps_in(steps), {"compatible_with": "redis-7.0"}))

@@ -209,6 +209,8 @@ class Replies(Rule):
         """Let the items of a slot fall back to the values that a new process or master has."""
         for item in self.items_in(slot):
             main = self._records[item].main
+            if slot in self.world.checker.owners.importers:  # An open window may be that of the slot's other master.
+                main.values = self.possible(item)
             main.window, main.fallback = name, item.value_on(successor)
 
     def fork_branch(self, item: Item, node: Node) -> None:
