@@ -28,7 +28,7 @@ import signal
 import sys
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from hashslot.children import collect_with_group, end_with_parent, set_name
@@ -55,13 +55,8 @@ def main() -> None:
         sys.path.insert(0, build)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
-        while os.getppid() == parent:
-            if select.select([sys.stdin], [], [], _PARENT_POLL_S)[0]:
-                line = sys.stdin.readline()
-                if not line:
-                    break
-                request = json.loads(line)
-                print(json.dumps({"number": request["number"], **_answer(request)}), flush=True)
+        for request in _requests(parent):
+            print(json.dumps({"number": request["number"], **_answer(request)}), flush=True)
     finally:
         signal.signal(signal.SIGTERM, signal.SIG_IGN)
         for pid in _running:
@@ -69,6 +64,21 @@ def main() -> None:
         if _running:
             _wait(list(_running), None)
         shutil.rmtree(directory, ignore_errors=True)
+
+
+def _requests(parent: int) -> Iterator[dict[str, Any]]:
+    """Yield the requests until the test process ends.
+
+    After Ctrl-C, the next request can arrive together with the interrupted one. A buffered file would hide it from
+    ``select``.
+    """
+    rest = b""
+    while os.getppid() == parent:
+        if select.select([0], [], [], _PARENT_POLL_S)[0]:
+            if not (received := os.read(0, 65536)):
+                return
+            *lines, rest = (rest + received).split(b"\n")
+            yield from map(json.loads, lines)
 
 
 def _answer(request: dict[str, Any]) -> dict[str, Any]:
