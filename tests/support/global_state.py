@@ -119,11 +119,12 @@ def _global_state() -> None:
 
 @contextlib.contextmanager
 def _checked() -> Iterator[None]:
+    reset_reclaimer()  # It refers to the last server, and so to its world. Once frozen, those would never be freed.
     # Collect, or the finalizers of earlier tests would run at some point of this one. After a test has unfrozen all
     # objects, as a search of the simulator does, the oldest generation would take seconds.
     gc.collect(1 if any(each is _CHECKED for each in gc.get_objects(2)) else 2)
     gc.freeze()  # The next collection examines only the objects of this test.
-    reset_reclaimer()
+    reset_reclaimer()  # The collection may have given it containers.
     met_types.clear()
     before = {name: read() for name, (read, _) in _CHECKED.items()}
     with fake_clock.restored():
