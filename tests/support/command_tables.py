@@ -1,6 +1,6 @@
 """Copies of command tables for the servers in a test's process. Tests make thousands, and a copy is much cheaper.
 
-Nodes with a process of their own build their table as usual.
+They also share the contents of the ACL catalog. Nodes with a process of their own build both as usual.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from collections.abc import Callable
 from operator import attrgetter
 from typing import Any, Final
 
+from cluster.store.acl.catalog import Catalog
 from cluster.store.sessions import registry
 from cluster.store.sessions.registry import Command, CommandTable
 
@@ -57,3 +58,22 @@ def copied_table(compat_mode: str, *, is_strict: bool = False) -> CommandTable:
     if original is None or original.declarations != registry._declarations:
         original = _originals[compat_mode, is_strict] = _Original(compat_mode, is_strict)
     return original.copy()
+
+
+build_catalog: Final = Catalog._build
+_catalogs: dict[tuple[object, str], tuple[object, Catalog]] = {}
+
+
+def share_catalog(catalog: Catalog) -> None:
+    """Do what `Catalog._build` does, with the immutable rows of an earlier catalog."""
+    if catalog._commands:
+        return
+    key = catalog._read_records, catalog.compat_mode.name
+    if key not in _catalogs or _catalogs[key][0] != registry._declarations:
+        original = Catalog(catalog._read_records, catalog.compat_mode)
+        build_catalog(original)
+        _catalogs[key] = dict(registry._declarations), original
+    original = _catalogs[key][1]
+    catalog._categories, catalog._by_name = dict(original._categories), dict(original._by_name)
+    catalog._module_names = {name: list(names) for name, names in original._module_names.items()}
+    catalog._commands = original._commands

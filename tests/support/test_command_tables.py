@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from cluster.base.compat.table import COMPAT_MODES, REDIS_7_0
+from cluster.store.acl.catalog import Catalog
 from cluster.store.sessions import registry
 from cluster.store.sessions.registry import Command, CommandTable, load_command_table
-from tests.support.command_tables import copied_table
+from tests.support.command_tables import build_catalog, copied_table, share_catalog
 
 
 def plain(value: Any) -> Any:
@@ -45,3 +46,12 @@ def test_a_copy_has_the_handler_that_a_test_declares(monkeypatch: pytest.MonkeyP
         assert copied_table(REDIS_7_0).by_name[b"ping"].handler is other
 
     assert copied_table(REDIS_7_0).by_name[b"ping"].handler is usual
+
+
+@pytest.mark.parametrize("compat_mode", COMPAT_MODES)
+def test_a_shared_catalog_equals_a_new_one(compat_mode: str) -> None:
+    shared, new = (Catalog(registry.read_records, COMPAT_MODES[compat_mode]) for _ in range(2))
+    share_catalog(shared)
+    build_catalog(new)
+
+    assert vars(shared) | {"warn": None} == vars(new) | {"warn": None}
