@@ -96,7 +96,7 @@ def test_fixture_of_a_simulated_test_does_not_flush_a_real_server(tmp_path: Path
     with OurNode() as real:
         (tmp_path / "test_it.py").write_text(TESTS.format(port=real.port))
 
-        output = run_pytest(tmp_path)
+        output = run_pytest(tmp_path, "--tb=native")  # The other styles parse each file of a traceback.
 
         assert real.call("GET", "ordinary") == b"2", output
     assert "2 failed, 5 passed" in output and "4 errors" in output
