@@ -30,7 +30,7 @@ class SyncedRecord:
         self._position = NO_POSITION
         self._place = ("", "")
         """The shard id and the ``dir`` for which a record is on disk."""
-        self._base = ""
+        self._descriptor = -1
         self._has_failed = False
 
     def _find_base(self) -> str:
@@ -53,15 +53,26 @@ class SyncedRecord:
             return
         if not shard.has_data or shard.integrity is not LogIntegrity.INTACT:
             return
-        if is_first:
-            self._base = self._find_base()
-        is_written = sidecars.SYNCED.write(self._base, [self._engine.files.bare_saved_position()], fsync=is_first)
+        word = self._engine.files.bare_saved_position()
+        is_written = self._create(word) if is_first else sidecars.SYNCED.rewrite(self._descriptor, word.encode())
         if is_written:
-            self._position = shard.position
+            self._position, self._place = shard.position, place
         elif not self._has_failed:
-            shard.log(f"cannot write {self._base}{sidecars.SYNCED.suffix}, by which I detect a truncated AOF.")
+            shard.log(f"cannot write {self._find_base()}{sidecars.SYNCED.suffix}, by which I detect a truncated AOF.")
         self._has_failed = not is_written
-        if is_written and is_first:
-            self._place = place
-            with contextlib.suppress(OSError):
-                sync_directory(os.path.dirname(self._base))
+
+    def _create(self, word: str) -> bool:
+        """Write and sync the first record, and keep the file open, so that each commit adds only one system call."""
+        base = self._find_base()
+        if not sidecars.SYNCED.write(base, [word], fsync=True):
+            return False
+        with contextlib.suppress(OSError):
+            sync_directory(os.path.dirname(base))
+        try:
+            descriptor = MACHINE.files.open(base + sidecars.SYNCED.suffix, os.O_WRONLY | os.O_CLOEXEC)
+        except OSError:
+            return False
+        if self._descriptor >= 0:
+            MACHINE.files.close(self._descriptor)
+        self._descriptor = descriptor
+        return True

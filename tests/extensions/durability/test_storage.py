@@ -283,7 +283,7 @@ def test_the_record_of_the_last_sync_survives_a_power_cut_and_a_failed_write() -
     shard = ShardHarness()
     master, replica, other = shard.nodes
     shard.cut(other)
-    with mock.patch("cluster.store.recovery.sidecars.Sidecar.write", return_value=False):
+    with mock.patch("cluster.store.recovery.sidecars.Sidecar.rewrite", return_value=False):
         for value in (1, 2):
             reply = shard.write(master, value)
             shard.until(lambda reply=reply: reply.has_left)
