@@ -179,6 +179,18 @@ def test_setslot_node_to_the_owner_clears_the_migrating_state_only_if_the_slot_h
     assert bench.state.migrating == {}
 
 
+def test_slot_that_returns_with_keys_is_no_longer_migrating() -> None:
+    bench = EngineHarness(slots=[6])
+    a = bench.peer("a", slots=[5], epoch=1)
+    bench.state.set_migrating(5, a)  # The earlier move to a was never closed here.
+    bench.do(bench.engine.operations.set_slot_importing(5, a.node_id, bench.now_ms))
+    bench.data.slots_with_keys = {5}
+
+    bench.do(bench.engine.operations.set_slot_node(5, MY_ID, bench.now_ms))
+
+    assert (slots_of(bench), bench.state.importing, bench.state.migrating) == ([5, 6], {}, {})
+
+
 @pytest.mark.parametrize("migration", [True, False])
 def test_setslot_node_of_the_last_slot_demotes_the_master_only_with_allow_replica_migration(migration: bool) -> None:
     bench = EngineHarness(slots=[5], cluster_allow_replica_migration=migration)
