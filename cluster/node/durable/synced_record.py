@@ -54,25 +54,37 @@ class SyncedRecord:
         if not shard.has_data or shard.integrity is not LogIntegrity.INTACT:
             return
         word = self._engine.files.bare_saved_position()
-        is_written = self._create(word) if is_first else sidecars.SYNCED.rewrite(self._descriptor, word.encode())
+        is_written = self._create(word) if is_first else self._rewrite(word)
         if is_written:
             self._position, self._place = shard.position, place
         elif not self._has_failed:
             shard.log(f"cannot write {self._find_base()}{sidecars.SYNCED.suffix}, by which I detect a truncated AOF.")
         self._has_failed = not is_written
 
+    def close(self) -> None:
+        """Close the file until the next sync. Call this with each tick, and when durable writes end.
+
+        An open file saves each commit two system calls, but would hide that the record has been deleted or replaced.
+        """
+        descriptor, self._descriptor = self._descriptor, -1
+        if descriptor >= 0:
+            with contextlib.suppress(OSError):
+                MACHINE.files.close(descriptor)
+
     def _create(self, word: str) -> bool:
-        """Write and sync the first record, and keep the file open, so that each commit adds only one system call."""
+        """Write and sync the first record."""
+        self.close()
         base = self._find_base()
         if not sidecars.SYNCED.write(base, [word], fsync=True):
             return False
         with contextlib.suppress(OSError):
             sync_directory(os.path.dirname(base))
-        try:
-            descriptor = MACHINE.files.open(base + sidecars.SYNCED.suffix, os.O_WRONLY | os.O_CLOEXEC)
-        except OSError:
-            return False
-        if self._descriptor >= 0:
-            MACHINE.files.close(self._descriptor)
-        self._descriptor = descriptor
         return True
+
+    def _rewrite(self, word: str) -> bool:
+        if self._descriptor < 0:
+            try:
+                self._descriptor = sidecars.SYNCED.open(self._find_base())
+            except OSError:
+                return False
+        return sidecars.SYNCED.rewrite(self._descriptor, word.encode())

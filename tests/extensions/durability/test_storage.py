@@ -292,3 +292,17 @@ def test_the_record_of_the_last_sync_survives_a_power_cut_and_a_failed_write() -
 
     assert b":%d:%d:2 " % replica.shard.position in replica.disk.read(SYNCED)
     assert replica.shard.shard_config.shard_id.encode() in replica.disk.read(SYNCED, is_synced=True)
+
+
+@pytest.mark.ci
+def test_a_running_member_writes_a_deleted_record_of_its_last_sync_again() -> None:
+    shard = ShardHarness()
+    master, replica, _other = shard.nodes
+    for value in (1, 2):
+        replica.disk.write(SYNCED, None)
+        shard.run(200)
+        reply = shard.write(master, value)
+        shard.until(lambda reply=reply: reply.has_left and replica.shard.position == master.shard.position)
+        shard.run(10)
+
+        assert b":%d:%d:2 " % replica.shard.position in (replica.disk.read(SYNCED) or b"")
