@@ -80,10 +80,14 @@ class SlotOwners:
         return slots
 
     def is_any_other_master_silent(self) -> bool:
-        """Return whether a master of another shard does not work, so that its claims are unknown."""
+        """Return whether the latest master of another shard does not work, so that the shard's claims are unknown.
+
+        A failed master that has been replaced does not count, because it stays listed until an operator removes it.
+        """
         state = self._ctx.state
-        others = [node for node in state.nodes.values() if node.is_master and node.shard_id != state.myself.shard_id]
-        return not all(map(_is_working_master, others))
+        masters = sorted((node for node in state.nodes.values() if node.is_master), key=_rank_in_shard)
+        latest = {node.shard_id: node for node in masters if node.shard_id != state.myself.shard_id}
+        return not all(map(_is_working_master, latest.values()))
 
     def is_claimed_by_former_master(self, slots: int) -> bool:
         """Return whether a master that this one has replaced claims all these slots.
@@ -137,7 +141,7 @@ class SlotOwners:
         if not nodes and (node := state.find(peer.node_id)) is not None:
             nodes = [node.master or node]  # The shard's id can be unknown after a start.
         nodes = [node for node in nodes if not node.is_myself]
-        return max(nodes, key=lambda one: (one.is_master, one.config_epoch, not one.is_suspected), default=None)
+        return max(nodes, key=_rank_in_shard, default=None)
 
     def give(self, slots: int, peer: Peer, epoch: int = 0) -> None:
         """Stop claiming the slots, and send clients to the peer's shard. ``epoch``: that of the master's last claim."""
@@ -193,6 +197,11 @@ class SlotOwners:
         state, successor = self._ctx.state, self._master(peer)
         if not state.myself.slot_count and not state.importing and successor is not None and successor.is_master:
             my_role.on_last_slot_migrated(self._ctx, successor)
+
+
+def _rank_in_shard(node: Node) -> tuple[bool, int, bool]:
+    """Return a key that is greatest for the latest master of a shard."""
+    return node.is_master, node.config_epoch, not node.is_suspected
 
 
 def _is_working_master(node: Node) -> bool:

@@ -70,3 +70,13 @@ def test_master_of_another_shard_is_silent_until_it_has_answered(has_answered: b
     is_silent = SlotOwners(bench.engine.context).is_any_other_master_silent()
 
     assert is_silent == (not has_answered and not is_of_my_shard)
+
+
+@pytest.mark.parametrize(("silent_epoch", "is_silent"), [(1, False), (3, True)])
+def test_only_the_latest_master_of_another_shard_can_be_silent(silent_epoch: int, is_silent: bool) -> None:
+    bench = EngineHarness()
+    silent, working = bench.peer("a", epoch=silent_epoch), bench.peer("b", epoch=2)
+    silent.answered_link_created_ms, working.answered_link_created_ms = 0, 1
+    working.own_shard_id = silent.shard_id
+
+    assert SlotOwners(bench.engine.context).is_any_other_master_silent() == is_silent
