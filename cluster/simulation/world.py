@@ -253,7 +253,7 @@ class World:
 
     def end_faults(self) -> None:
         """Repair the network and the disks, and let every process run that is not away."""
-        self.run_while(lambda: self.scripts, "background steps are still running", 2 * WAIT_MS_MAX)
+        self._finish_background_steps()
         self.repair_network()
         for machine in self.machines:
             machine.process.calls_until_crash = None
@@ -263,6 +263,19 @@ class World:
                     self.scheduler.after(10, machine.start_when_down)  # A SIGTERM may wait for the process.
                 machine.resume()
                 machine.start_when_down()
+
+    def _finish_background_steps(self) -> None:
+        """Wait for these steps. They may need a node whose planned crash is yet to come, so start it again then."""
+        running = [node for node in self.present if node.is_running]
+        planned = {node: node.process for node in running if node.process.calls_until_crash is not None}
+
+        def are_running() -> int:
+            for node, process in planned.items():
+                if node.process is process and not node.is_running and node in self.present:
+                    node.start()
+            return self.scripts
+
+        self.run_while(are_running, "background steps are still running", 2 * WAIT_MS_MAX)
 
     def is_converged(self) -> bool:
         """Return whether all present machines run, serve, and agree."""

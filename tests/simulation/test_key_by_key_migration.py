@@ -223,3 +223,12 @@ def test_restart_of_the_target_does_not_make_the_checker_forget_what_the_source_
     """
 
     run(Script(600079, steps_in(steps), {"compatible_with": "redis-7.0"}))
+
+
+def test_simulator_starts_a_node_that_crashes_while_it_waits_for_a_migration_in_the_background() -> None:
+    steps = """
+        cluster 2 2; clients log; call-operator; slow-down 30; meanwhile move-keys; name source =m
+        crash-later m 10 power
+    """
+
+    run(Script(1000176, steps_in(steps), {"compatible_with": "valkey-9.1"}))
