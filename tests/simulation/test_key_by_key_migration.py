@@ -232,3 +232,14 @@ def test_simulator_starts_a_node_that_crashes_while_it_waits_for_a_migration_in_
     """
 
     run(Script(1000176, steps_in(steps), {"compatible_with": "valkey-9.1"}))
+
+
+def test_checker_does_not_take_the_replica_of_a_target_for_the_importing_master() -> None:
+    """It would then not allow the target to lose the writes that have reached neither its disk nor its replica."""
+    steps = """
+        set appendonly no; set save ''; cluster 2 2; clients log queue; call-operator; burst 60 20; wait 40
+        slow-down 30; burst 300 40; meanwhile move-keys; wait 43; name target =m; crash-later m 3 power; wait 105
+        start nodes
+    """
+
+    run(Script(1000165, steps_in(steps), {"compatible_with": "redis-7.0"}))

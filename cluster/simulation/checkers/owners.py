@@ -63,11 +63,11 @@ class Owners(Rule):
 
     def after_iteration(self, node: Node) -> None:
         state = node.server.cluster
-        if state is not None and state.importing:
-            self.importers |= dict.fromkeys(state.importing, node)
         version = node.incarnation, node.is_master, state and (state.routing_version, state.myself.config_epoch)
         if version != self._claims[node].version and not node.is_loading and node in self.world.nodes:
             self._note_claim(node, version)
+        if state is not None and state.importing and node.is_master:
+            self.importers |= dict.fromkeys(state.importing, node)
 
     def _note_claim(self, node: Node, version: object) -> None:
         """Record a change of a node's role or slots, and reassign the slots that it wins or gives up."""
