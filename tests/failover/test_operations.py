@@ -179,6 +179,16 @@ def test_setslot_node_to_the_owner_clears_the_migrating_state_only_if_the_slot_h
     assert bench.state.migrating == {}
 
 
+def test_setslot_node_syncs_a_new_slot_even_if_the_node_has_the_greatest_epoch_already() -> None:
+    bench = EngineHarness(slots=[6], epoch=2)
+    a = bench.peer("a", slots=[5], epoch=1)
+    bench.do(bench.engine.operations.set_slot_importing(5, a.node_id, bench.now_ms))
+
+    effects = bench.do(bench.engine.operations.set_slot_node(5, MY_ID, bench.now_ms))
+
+    assert (bench.myself.config_epoch, of_kind(effects, SaveConfig)) == (2, [SaveConfig(fsync=True)])
+
+
 def test_slot_that_returns_with_keys_is_no_longer_migrating() -> None:
     bench = EngineHarness(slots=[6])
     a = bench.peer("a", slots=[5], epoch=1)
