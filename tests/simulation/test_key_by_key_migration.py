@@ -243,3 +243,13 @@ def test_checker_does_not_take_the_replica_of_a_target_for_the_importing_master(
     """
 
     run(Script(1000165, steps_in(steps), {"compatible_with": "redis-7.0"}))
+
+
+def test_replaced_target_that_restarts_does_not_complete_its_import_and_win_back_its_shard() -> None:
+    steps = """
+        set failover-behavior default; set appendonly no; cluster 2 2 1; clients log strings; call-operator
+        burst 60 20; wait 21; burst 300 40; meanwhile move-keys; wait 5; name target =m; hold-back m stream 900
+        wait 8; kill m; await-recovery; wait 17
+    """
+
+    run(Script(1000140, steps_in(steps), {"compatible_with": "valkey-9.1"}))

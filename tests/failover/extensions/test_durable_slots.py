@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.base.errors import CommandError
-from cluster.gossip.nodes import Condition, NodeFlags
+from cluster.gossip.nodes import ClusterHealth, Condition, NodeFlags
 from cluster.gossip.wire.messages import MessageType
 from tests.support.engines import EngineHarness
 
@@ -66,6 +66,7 @@ def test_setslot_node_for_a_slot_imported_from_a_durable_shard_waits_until_the_s
 ) -> None:
     source = node.find("a")
     node.state.set_importing(2, source)
+    node.state.set_health(ClusterHealth.OK)
 
     assert not node.engine.operations.admit_set_slot(2, b"node", node.myself)
     node.hear(source, MessageType.PONG, slots=[3])

@@ -83,11 +83,14 @@ def take_released_slots(ctx: Context, source: Node, asked_ms: int) -> None:
     """Take the importing slots that ``source`` no longer claims, because CLUSTER SETSLOT NODE reached only that end.
 
     ``asked_ms`` is the time of the PING that the current message of ``source`` answers; 0: it is no answer.
+
+    Only a master that serves may do so. Suppose that B1 replaces the target B and completes the import, and that B then
+    restarts. If B heard the source before B1, its new epoch would win back all slots of the shard, without their keys.
     """
     state, myself = ctx.state, ctx.state.myself
     takes_all = ctx.settings.compat_mode.closes_slots_by_gossip and not state.rules.commits_slots
     released = state.not_claimed if takes_all else state.not_claimed & state.awaited_imports
-    if not released or not myself.is_master or not source.is_master:
+    if not released or not myself.is_master or not source.is_master or state.is_down:
         return
     slots = [
         slot for slot, node in state.importing.items() if node is source is state.owners[slot] and released >> slot & 1

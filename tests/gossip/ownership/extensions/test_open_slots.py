@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.gossip.nodes import Extensions, NodeFlags
+from cluster.gossip.failure_detection import health
+from cluster.gossip.nodes import ClusterHealth, Extensions, NodeFlags
 from cluster.gossip.ownership.extensions import open_slots
 from cluster.gossip.wire.messages import MessageType
 from cluster.gossip.wire.profiles import Profile
@@ -48,6 +49,7 @@ def test_demoted_master_keeps_its_migrating_and_importing_slots_unless_the_new_m
 
 def test_importing_node_takes_a_slot_that_the_source_stopped_claiming_only_after_a_fresh_pong() -> None:
     node = shards()
+    node.state.set_health(ClusterHealth.OK)
     source = node.find("a")
     source.ping_sent_ms = node.now_ms
     node.do(node.engine.operations.set_slot_importing(2, node_id("a"), node.now_ms))
@@ -60,6 +62,19 @@ def test_importing_node_takes_a_slot_that_the_source_stopped_claiming_only_after
     assert receivers(node.answer(source, slots=[3]), MessageType.PONG) == {source, node.find("b")}
     assert node.myself.owns(2) and not node.state.importing
     assert node.myself.config_epoch > source.config_epoch
+
+
+def test_importing_node_takes_no_released_slot_while_it_may_have_been_replaced() -> None:
+    node = shards()
+    source = node.find("a")
+    node.do(node.engine.operations.set_slot_importing(2, node_id("a"), node.now_ms))
+    health.wait_for_majority(node.engine.context)
+    node.now_ms += 5
+    node.state.not_claimed = 1 << 2
+
+    open_slots.take_released_slots(node.engine.context, source, node.now_ms)
+
+    assert (node.myself.config_epoch, node.state.importing) == (1, {2: source})
 
 
 def test_replica_loads_migrating_and_importing_slots_from_a_snapshot_and_skips_invalid_entries() -> None:

@@ -316,4 +316,18 @@ MUTATIONS = [
             start m; let-in node1; until m serving 5000; wait 1100; writes on; burst 60 20; wait 40; kill m
         """,
     ),
+    Mutation(
+        "replaced-target-ends-import",
+        "cluster/gossip/ownership/extensions/open_slots.py",
+        " or state.is_down:",
+        ":",
+        "a replaced master completes its old import under a new epoch, and so wins back its shard without the keys",
+        "dense-key-migrations",
+        1000140,
+        script="""
+            set failover-behavior default; set appendonly no; cluster 2 2 1; clients log strings; call-operator
+            burst 60 20; wait 21; burst 300 40; meanwhile move-keys; wait 5; name target =m; hold-back m stream 900
+            wait 8; kill m; await-recovery; wait 17
+        """,
+    ),
 ]
