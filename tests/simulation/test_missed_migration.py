@@ -121,6 +121,34 @@ def test_a_master_that_crashes_after_a_migration_refills_and_the_moved_keys_stay
     story.check_return_of_slot(story.master)
 
 
+@pytest.mark.ci
+def test_refill_from_a_replica_that_has_missed_an_atomic_migration_drops_the_moved_keys() -> None:
+    story = Story("snapshot", "whole")
+    story.master.command("SET", "{f}later", "only on the replica")
+    perform(story.world, "wait 20; stop node3")
+    story.world.run(GONE_MS)
+    story.move_away_and_delete()
+
+    perform(story.world, "kill node0; start node3; wait 100; start node0; wait 3000; tool fix at:node0")
+
+    assert story.master.command("GET", "{f}later") == b"only on the replica"
+    assert story.target.command("GET", MOVED_KEY) is None
+    assert any(MOVED_KEY in keys_in(story.master, file) for file in kept_by(story.master))
+    story.check_return_of_slot(story.master)
+
+
+@pytest.mark.ci
+def test_refill_keeps_the_keys_of_a_slot_that_has_returned_since_nodes_conf_was_copied() -> None:
+    story = Story("snapshot", "whole")
+    story.move_to(story.target)
+    perform(story.world, "wait 1100; copy-folder node0")
+    story.move_to(story.master)
+
+    perform(story.world, "kill node0; put-back node0 folder; start node0; wait 3000")
+
+    assert story.master.command("CLUSTER", "GETKEYSINSLOT", MOVED_SLOT, 10) == [MOVED_KEY.encode()]
+
+
 def test_a_rollback_to_a_snapshot_from_before_an_atomic_migration_drops_the_moved_keys() -> None:
     story = Story("snapshot", "whole")
     story.move_away_and_delete()

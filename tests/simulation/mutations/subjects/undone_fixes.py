@@ -330,4 +330,13 @@ MUTATIONS = [
             wait 8; kill m; await-recovery; wait 17
         """,
     ),
+    Mutation(
+        "refill-drops-returned-slot",
+        "cluster/node/cluster_mode.py",
+        "if is_refilled and slots & server.migrations.engine.ledger.imported():",
+        "if False:",
+        "a master with an old nodes.conf deletes the refilled keys of a slot that has returned to its shard",
+        test="tests/simulation/test_missed_migration.py"
+        "::test_refill_keeps_the_keys_of_a_slot_that_has_returned_since_nodes_conf_was_copied",
+    ),
 ]
