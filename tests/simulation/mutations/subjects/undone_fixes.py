@@ -322,13 +322,8 @@ MUTATIONS = [
         " or state.is_down:",
         ":",
         "a replaced master completes its old import under a new epoch, and so wins back its shard without the keys",
-        "dense-key-migrations",
-        1000140,
-        script="""
-            set failover-behavior default; set appendonly no; cluster 2 2 1; clients log strings; call-operator
-            burst 60 20; wait 21; burst 300 40; meanwhile move-keys; wait 5; name target =m; hold-back m stream 900
-            wait 8; kill m; await-recovery; wait 17
-        """,
+        test="tests/simulation/test_key_by_key_migration.py"
+        "::test_replaced_target_that_restarts_does_not_complete_its_import_and_win_back_its_shard",
     ),
     Mutation(
         "refill-drops-returned-slot",
