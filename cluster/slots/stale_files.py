@@ -78,7 +78,7 @@ class StaleFiles:
             self.outdated or self.claims or owners.grants() or self._ctx.ledger.departed != owners.departed()
         )
 
-    def files_loaded(self, may_delete: Callable[[int], bool]) -> None:
+    def files_loaded(self, may_delete: Callable[[], bool]) -> None:
         """Compare the ledger of the loaded files with nodes.conf."""
         ctx = self._ctx
         missed = ctx.owners.departed() & ~ctx.ledger.departed
@@ -88,7 +88,7 @@ class StaleFiles:
         self.claims = {entry.name: entry for entry in entries if not entry.is_export and self._lacks_keys(entry)}
         grants = (entry for entry in entries if entry.is_export and self._is_missed(entry))
         self.grants = [entry for entry in grants if ctx.data.size_of(entry.slots).keys]
-        if self.slots and not may_delete(self.slots):
+        if self.slots and not may_delete():
             self.outdated, self.grants = 0, []
         for claim in self.claims.values():
             if lacking := claim.slots & ctx.owners.mine():

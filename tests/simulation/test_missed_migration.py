@@ -122,19 +122,34 @@ def test_a_master_that_crashes_after_a_migration_refills_and_the_moved_keys_stay
 
 
 @pytest.mark.ci
-def test_refill_from_a_replica_that_has_missed_an_atomic_migration_drops_the_moved_keys() -> None:
+def test_refill_keeps_the_only_copy_of_migrated_keys_that_the_target_has_lost() -> None:
     story = Story("snapshot", "whole")
     story.master.command("SET", "{f}later", "only on the replica")
     perform(story.world, "wait 20; stop node3")
     story.world.run(GONE_MS)
-    story.move_away_and_delete()
+    story.move_to(story.target)
 
-    perform(story.world, "kill node0; start node3; wait 100; start node0; wait 3000; tool fix at:node0")
+    perform(story.world, "kill node0; kill node1; erase node1 data; start node1; start node3; wait 100; start node0")
+    story.world.run(3000)
 
     assert story.master.command("GET", "{f}later") == b"only on the replica"
-    assert story.target.command("GET", MOVED_KEY) is None
-    assert any(MOVED_KEY in keys_in(story.master, file) for file in kept_by(story.master))
-    story.check_return_of_slot(story.master)
+    story.check_fix_gives_key_to_owner()
+
+
+@pytest.mark.ci
+def test_refill_keeps_the_keys_of_a_returned_slot_whose_migrations_are_not_in_the_ledger() -> None:
+    story = Story("snapshot", "whole")
+    story.master.command("DEL", MOVED_KEY)
+    perform(story.world, "wait 20; send shard0 SAVE")  # A restart from these files records no release of the slot.
+    story.master.command("SET", MOVED_KEY, "new")
+    story.move_to(story.target)
+    perform(story.world, "wait 1100; copy-folder node0; kill node0; kill node3; start node0; start node3; wait 3000")
+    story.how = "key-by-key"
+    story.move_to(story.master)
+
+    perform(story.world, "kill node0; put-back node0 folder; start node0; wait 3000")
+
+    assert story.master.command("CLUSTER", "GETKEYSINSLOT", MOVED_SLOT, 10) == [MOVED_KEY.encode()]
 
 
 @pytest.mark.ci

@@ -328,10 +328,10 @@ MUTATIONS = [
     Mutation(
         "refill-drops-returned-slot",
         "cluster/node/cluster_mode.py",
-        "if is_refilled and slots & server.migrations.engine.ledger.imported():",
+        "if server.data.refill.source is not None:",
         "if False:",
         "a master with an old nodes.conf deletes the refilled keys of a slot that has returned to its shard",
         test="tests/simulation/test_missed_migration.py"
-        "::test_refill_keeps_the_keys_of_a_slot_that_has_returned_since_nodes_conf_was_copied",
+        "::test_refill_keeps_the_keys_of_a_returned_slot_whose_migrations_are_not_in_the_ledger",
     ),
 ]
