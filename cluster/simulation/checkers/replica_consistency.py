@@ -25,7 +25,10 @@ class ReplicaConsistency(Rule):
 
     def after_iteration(self, node: Node) -> None:
         state_history = self.world.checker.files[node]
-        if not node.process.loop.is_idle or node.is_loading or state_history.is_replacing or node.lacks_a_command:
+        lacks_a_command = node.expected_errors and (
+            node.replication.state.failed_command or node.server.aof.failed_command
+        )
+        if not node.process.loop.is_idle or node.is_loading or state_history.is_replacing or lacks_a_command:
             return
         if (position := replication_position(node)) is not None and position != self._positions.get(node):
             first, expected = self._first.setdefault(position, (node, state_history.states[-1]))

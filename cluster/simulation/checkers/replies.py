@@ -105,8 +105,7 @@ class Replies(Rule):
 
     def shown(self, item: Item, node: Node, value: Value, sent_ms: int) -> None:
         """Check the value that any node has returned to another client, possibly during a write."""
-        # As in Redis, an ordinary replica that has skipped a write applies the later ones to its incomplete value.
-        if value not in with_absence(item.history) and (node.is_durable or not node.lacks_a_command):
+        if value not in with_absence(item.history):
             self.world.fail(f"{node} shows {item} as {short(value)}, which no client has written")
         branch = self._branch(item, node)
         if self._commits(item, node) and _proves_last_write(item, branch, value):

@@ -408,11 +408,6 @@ class Node(Host):
         return self.in_cluster and self.shard.is_active
 
     @property
-    def lacks_a_command(self) -> bool:
-        """True if a fault has made the latest process skip a command of its master's stream or of its AOF."""
-        return bool(self.expected_errors and (self.replication.state.failed_command or self.server.aof.failed_command))
-
-    @property
     def leads(self) -> bool:
         """True while the process runs, and is the elected master of its durable shard."""
         return self.is_running and self.in_cluster and self.shard.leads
