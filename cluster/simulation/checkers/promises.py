@@ -116,14 +116,15 @@ def _is_given_up(case: Breach) -> bool:
 WAIVERS: Final = {
     "forced promotion": Waiver(
         Promise.BEST_COPY,
-        "A promotion that an operator forces does not wait for the node with the most data, except in a shard with "
-        "`durable-writes yes`. There it waits as long as that node stays within reach.",
+        "If an operator forces a promotion, the new master does not wait for a node with more data. In a shard with "
+        "`durable-writes yes` it does wait, as long as that node stays within reach.",
         _is_forced,
     ),
     "restore": Waiver(
         Promise.BEST_COPY,
-        "A master serves files that an operator has restored, or left with `SHUTDOWN NOSAVE`, even if a replica has "
-        "newer data. If that master has been replaced, it does so only if the operator declares the restore.",
+        "If an operator has restored a master's files, or stopped it with `SHUTDOWN NOSAVE`, the master serves its "
+        "files even if a replica has newer data. If a replica has taken over in the meantime, the files win only if "
+        "the operator declares a restore.",
         lambda case: case.node in case.checker.operator_acts.restored,
     ),
     "like Redis": Waiver(
@@ -133,8 +134,8 @@ WAIVERS: Final = {
     ),
     "unknown replica": Waiver(
         Promise.BEST_COPY,
-        "Outside a cluster, a restarted master asks only its own replicas for newer data, and may not find them if its "
-        "files were deleted.",
+        "Outside a cluster, a restarted master asks only its direct replicas for newer data. If its files were "
+        "deleted, it may not find these replicas.",
         _is_unknown_replica,
     ),
     "split brain": Waiver(
@@ -161,9 +162,9 @@ WAIVERS: Final = {
     ),
     "guarantee given up": Waiver(
         Promise.DURABLE,
-        "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`. Even so, if a member "
-        "within reach has a write in undamaged files, a takeover does not promote a member that lacks the write. The "
-        "member that has the write also keeps it until you send that member `CLUSTER REPLICATE`.",
+        "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`. A takeover still "
+        "protects a write that member B has in undamaged files. While B is within reach, no member without that write "
+        "is promoted. B also keeps the write until you send it `CLUSTER REPLICATE`.",
         _is_given_up,
     ),
     "lost majority": Waiver(
@@ -178,8 +179,9 @@ WAIVERS: Final = {
     ),
     "reconfiguration": Waiver(
         Promise.RECOVERY,
-        "A shard may need manual repair after an operator has removed any master or its slots. The same holds after an "
-        "operator has removed a node of this shard, forced a takeover in it, or switched its `durable-writes`.",
+        "A shard may need manual repair after an operator has removed one of its nodes, forced a takeover in it, or "
+        "switched its `durable-writes`. If an operator has removed a master or its slots, every shard may need "
+        "repair, because the voters have changed.",
         lambda case: case.checker.operator_acts.has_reconfigured(case.shard),
     ),
 }
