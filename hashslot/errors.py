@@ -35,8 +35,8 @@ class Unsupported(unittest.SkipTest):
 class UnusedFault(UserWarning):
     """Warns that a test has not experienced a fault that it asked for.
 
-    Either the fault was meant for a command that no client sent, or it could not be carried out to its end and no call
-    of ``heal`` has reported this.
+    One cause is a fault that was meant for a command which no client sent. The other is a fault that failed partway, if
+    ``heal`` has not already reported that failure.
 
     If a test under ``simulate`` sends no requests at all, no fault can affect it. In that case, UnusedFault is raised
     as an exception, and the test fails.

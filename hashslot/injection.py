@@ -84,7 +84,7 @@ class FaultInjection(Topology):
 
     @property
     def faults(self) -> list[Fault]:
-        """The faults since the last reset, oldest first, each with the servers that it has hit and its state."""
+        """The faults since the last reset, oldest first. Each has its state, and the servers that it has hit."""
         return list(self._faults.entries)
 
     def former_master_of(self, key: str | bytes) -> Server | None:
@@ -183,10 +183,12 @@ class FaultInjection(Topology):
     def restart(self, node: AnyServer | None = None) -> Server:
         """Start a server again. If it is still running, this method first shuts it down, so that it saves its data.
 
-        The method waits until the server has its proper role and data: a master that was replaced meanwhile has become
-        a replica, and a replica has synced if its master can send the data. It raises TimeoutError if this takes over a
-        minute. The restart ends the faults of this server, but not a network partition. During a partition, the method
-        waits only until the server has started.
+        The method waits until the server has its proper role and data. A master that was replaced meanwhile must have
+        become a replica. A replica must have synced, unless its master cannot send the data. The method raises
+        TimeoutError if this takes over a minute.
+
+        The restart ends the faults of this server, but not a network partition. During a partition, the method waits
+        only until the server has started.
         """
         server = self._disturb(node)
         self.find_ended()
@@ -270,7 +272,8 @@ class FaultInjection(Topology):
     def partition(self, *groups: AnyServer | Iterable[AnyServer], noticed: bool = True) -> None:
         """Partition the network between groups of servers. Servers that are not named form another group.
 
-        It replaces an earlier partition. Clients can still reach all servers. ``noticed`` is as for :meth:`kill`.
+        The new partition replaces any earlier one. Clients can still reach all servers. ``noticed`` is as for
+        :meth:`kill`.
         """
         self._require_hashslot("partition")
         parts = [list(dict.fromkeys(map(self.node, _members(group)))) for group in groups]
@@ -333,8 +336,8 @@ class FaultInjection(Topology):
         become healthy, because it needs a killed server or data that has been lost.
 
         This method raises FaultError if it cannot end a fault, or if an error has stopped a fault that ran in the
-        background, such as a slot migration. It ends all other faults first. The next call tries again to end the
-        remaining faults.
+        background, such as a slot migration. Before it raises the error, it ends all the faults that it can. The next
+        call tries again to end the remaining ones.
         """
         self.find_ended()
         self._stop_threads(only_until_heal=True)
@@ -513,7 +516,8 @@ class FaultInjection(Topology):
         """Make a server execute the next write and close the client's connection instead of replying.
 
         The fault hits the next ``count`` commands. If you give ``command`` or ``key``, it hits only commands with that
-        name or that key. Without ``node``, the server is the master of ``key``, or else the only master of the set.
+        name or that key. If you omit ``node``, the fault is injected into the master of ``key``. If you omit both, the
+        set must have only one master.
         """
         return self._inject_command_fault("lose_reply", node, count, command, key, "")
 

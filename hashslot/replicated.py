@@ -92,7 +92,7 @@ class Replication(ServerSet):
         return self.master
 
     def fail_over(self, node: AnyServer | None = None) -> Server:
-        """Fail over to a replica, and return it when the others follow it. No write is lost.
+        """Promote a replica, and return it once the other servers replicate from it. No write is lost.
 
         ``node`` is the master to be replaced, not the replica that takes over. This set has only one master, so you
         can omit it. The argument exists so that the same call also works on a ``Cluster``.

@@ -61,7 +61,10 @@ class Topology(Resettable):
         return {name: value for name, value in variables.items() if value}
 
     def url_for(self, library: str) -> str:
-        """Return the URL for "redis-py", "django", "ioredis" or "celery". Only Celery has URLs for Sentinels."""
+        """Return the URL for "redis-py", "django", "ioredis" or "celery".
+
+        For a set with Sentinels, Celery's URL names the Sentinels, and the other URLs name the current master.
+        """
         return libraries.URLS[_known(library)](self._endpoint())
 
     def settings_for(self, library: str) -> dict[str, Any]:
