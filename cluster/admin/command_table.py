@@ -435,7 +435,7 @@ def _set_options(parser: argparse.ArgumentParser) -> None:
         const=True,
         help="accept only the commands and options of the server that --version names",
     )
-    text = "when a replica replaces its master: hashslot (default in a cluster), no-handover or redis"
+    text = "the servers' failover-behavior: hashslot (default in a cluster), no-handover or redis"
     add("--failover-behavior", metavar="NAME", help=text)
     add(
         "--control-port",
