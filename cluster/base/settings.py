@@ -173,10 +173,9 @@ class Settings:
     compatible_with: str = REDIS_7_0  # compatibility mode; see compatibility-modes.md
     # refuse the commands and options that the real server named in `compatible-with` does not have
     strict_compatibility: bool = False
-    # selects the occasions for a failover. With `redis`, a replica replaces its master only when Redis would do so.
-    # With `no-handover`, it also replaces a master that cannot write to its disk, or cannot reach the other masters.
-    # `hashslot` adds two more occasions: a master hands over its role when it shuts down, and is replaced soon after a
-    # crash. A node with `cluster-members` or `durable-writes` always uses `hashslot`
+    # when a replica replaces its master. `redis`: only when Redis would do so. `no-handover`: also when the master
+    # cannot write to its disk, or cannot reach the other masters. `hashslot`: also when the master shuts down, and soon
+    # after it crashes. A node with `cluster-members` or `durable-writes` always uses `hashslot`
     failover_behavior: str = ""
     extended_redis_compatibility: bool = False  # identify as Redis in HELLO, INFO and errors
     daemonize: bool = False  # run in the background; the command returns when the server is ready
@@ -254,8 +253,8 @@ class Settings:
     repl_disable_tcp_nodelay: bool = False  # send fewer packets at the cost of latency
     repl_backlog_size: int = 1 << 20  # bytes of the command stream kept for partial resynchronisation
     repl_backlog_ttl: int = 3600  # seconds for which a master without replicas keeps the backlog; 0: for ever
-    # a master asks its Redis or Valkey replicas which data types they support. If it cannot query a replica, it assumes
-    # the types in this list; `ReJSON-RL` stands for JSON
+    # data types that a Redis or Valkey replica is assumed to support if its master cannot ask it. `ReJSON-RL` stands
+    # for JSON
     replica_types: str = ""
     replica_priority: int = 100  # Sentinel promotes the replica with the lowest value; 0: never promote this replica
     # save the writes that a failover loses, and write a snapshot before discarding keys that no other node is known to
@@ -273,7 +272,7 @@ class Settings:
     propagation_error_behavior: str = "ignore"
     # for tests: microseconds to sleep after each loaded key; -N: one microsecond for every N keys
     key_load_delay: int = 0
-    # a node that loads its data answers no client until it has read this many bytes, and then answers with LOADING
+    # bytes of its data that a loading node reads before it begins to answer clients with LOADING
     loading_process_events_interval_bytes: int = 2 << 20
 
     # --- Security
@@ -298,8 +297,8 @@ class Settings:
     lazyfree_lazy_eviction: bool = False  # free evicted values in the background
     # free the large values of expired keys in the background, and replicate each expiry as UNLINK
     lazyfree_lazy_expire: bool = False
-    # if SPOP takes all members of a set, or RESTORE replaces a key with an expired one, replicate the deletion as
-    # UNLINK instead of DEL, except in the mode `redis-7.0`. Values are freed in the background with either setting
+    # replicate UNLINK instead of DEL when SPOP empties a set, or RESTORE replaces a key with an expired one. Has no
+    # effect in the mode `redis-7.0`. Values are freed in the background with either setting
     lazyfree_lazy_server_del: bool = False
     lazyfree_lazy_user_del: bool = False  # DEL works like UNLINK
     lazyfree_lazy_user_flush: bool = False  # FLUSHALL works like FLUSHALL ASYNC
@@ -344,11 +343,11 @@ class Settings:
     cluster_bus_open: bool = False
     cluster_members: tuple[str, ...] = ()  # addresses of the nodes that form a cluster by themselves; see bootstrap.md
     cluster_replicas: int = 0  # replicas per master in the shards that are formed from `cluster-members`
-    # with `cluster-members`: a node that has just started takes over from its master if that spreads the masters more
-    # evenly across zones
+    # with `cluster-members`: a replica that has just started takes over from its master if that spreads the masters
+    # more evenly across zones
     cluster_even_zones: bool = True
-    # with `cluster-members`: after SIGTERM, a node delays its shutdown while its shard cannot do without it, for at
-    # most this many seconds; -1: 7 seconds if the node has an AOF, and otherwise no delay
+    # with `cluster-members`: maximum number of seconds for which a node keeps serving after SIGTERM because its shard
+    # still needs it; -1: 7 seconds if the node has an AOF, and otherwise no delay
     cluster_stop_wait: int = -1
     # the *plain port*, on which a durable shard serves clients that lack cluster support; 0: off; see plain-port.md
     cluster_plain_port: int = 0

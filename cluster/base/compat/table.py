@@ -42,7 +42,7 @@ class CompatMode:
         self.has_valkey_words: Final = valkey  # Errors, help and the log use Valkey's terms, such as "primary".
         # The `lazyfree-lazy-*` directives default to `yes`, and `repl-backlog-size` defaults to 10 MB.
         self.has_valkey_defaults: Final = valkey
-        # Hashes with expiring fields are saved in the format of this server.
+        # Format in which hashes with expiring fields are saved.
         self.family: Final = Family.VALKEY if valkey else Family.REDIS
 
         # --- Additions disabled by `strict-compatibility`
@@ -54,7 +54,7 @@ class CompatMode:
         self.has_shutdown_failover: Final = valkey  # The real server has SHUTDOWN FAILOVER.
 
         # --- Keys and strings
-        # `strict-compatibility yes` leaves the option IFEQ of SET enabled. By default, every mode has that option.
+        # SET has IFEQ even with `strict-compatibility yes`. Without that setting, it has IFEQ in every mode.
         self.has_ifeq: Final = valkey
         self.msetex_errors: Final = (  # MSETEX refuses a bad number of keys, and too few keys, with these errors.
             (b"ERR invalid numkeys value or out of range", b"ERR syntax error")
