@@ -140,8 +140,8 @@ WAIVERS: Final = {
     ),
     "split brain": Waiver(
         Promise.BEST_COPY,
-        "If a master is replaced while it is unavailable, it can go on serving until it hears of its successor. The "
-        "successor lacks the writes that the old master accepts in that time.",
+        "If a master is replaced because of a fault, such as a partition, it can go on serving until it hears of its "
+        "successor. The successor lacks the writes that the old master accepts in that time.",
         _is_split_brain,
     ),
     "interrupted migration": Waiver(
@@ -162,14 +162,14 @@ WAIVERS: Final = {
     ),
     "guarantee given up": Waiver(
         Promise.DURABLE,
-        "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`. A takeover still "
-        "protects a write that member B has in undamaged files. While B is within reach, no member without that write "
-        "is promoted. B also keeps the write until you send it `CLUSTER REPLICATE`.",
+        "An operator ends the guarantee with `CLUSTER FAILOVER TAKEOVER` or `durable-writes no`. After a takeover, "
+        "some protection remains. Suppose that member B has a write in undamaged files. While B is within reach, only "
+        "a member that has this write can be promoted. B also keeps the write until you send B `CLUSTER REPLICATE`.",
         _is_given_up,
     ),
     "lost majority": Waiver(
         Promise.DURABLE,
-        "The guarantee also ends if most members of the shard lose their files, or get older ones.",
+        "The guarantee also ends if most members of the shard lose their files, or restart from older files.",
         lambda case: 2 * len(case.checker.operator_acts.changed_files.intersection(case.shard)) > len(case.shard),
     ),
     "stale replica": Waiver(
