@@ -82,6 +82,10 @@ OVERFLOW = b"ERR increment or decrement would overflow"
 STRING_TOO_LONG = b"ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 LOADING = b"LOADING Redis is loading the dataset in memory"
 MASTERDOWN = b"MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
+INCOMPLETE_REPLICA = (
+    b"MASTERDOWN This replica could not run a command of its master (replica_failed_command in INFO), and serves no "
+    b"reads. Read from the master. To repair the replica, remove the cause and restart it without its data files."
+)
 READONLY = b"READONLY You can't write against a read only replica."
 NOAUTH = b"NOAUTH Authentication required."
 WRONGPASS = b"WRONGPASS invalid username-password pair or user is disabled."

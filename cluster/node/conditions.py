@@ -28,7 +28,15 @@ class Conditions:
         self._server = server
         self.obeys_master = False
         self.is_ordinary = False
-        """True without a pause, a disk error, loading, stale data, a busy script, faults and slot statistics."""
+        """True without a pause, a disk error, loading, refused reads, a busy script, faults and slot statistics."""
+        self.applies_writes = False
+        """True if the master's writes need no checks. Unlike ``is_ordinary``, it ignores ``refuses_reads``."""
+        self.refuses_reads = False
+        """True for a read-only replica on which a command of its master has failed.
+
+        Later writes can build values that no client wrote: after a skipped APPEND, SETRANGE pads with zero bytes.
+        A member of a durable shard has its own rule (extensions/durability/failed_commands.py).
+        """
         self.has_faults = False
         """True while DEBUG FAULT must see each request."""
         self.is_replica = False
@@ -61,7 +69,13 @@ class Conditions:
         pauses = server.pauses
         self.has_faults = server.faults.is_active
         self.counts_slot_usage = settings.cluster_slot_stats_enabled and settings.cluster_enabled
-        self.is_ordinary = (
+        self.refuses_reads = (
+            bool(replication.state.failed_command)
+            and settings.replica_read_only
+            and server.loader.is_replica()
+            and not replication.state.rules.is_durable
+        )
+        self.applies_writes = (
             not (pauses.holds_writes() or pauses.holds_slots or pauses.paused_slots or pauses.closed_slots)
             and disk_error(server) is None
             and not server.loader.is_loading
@@ -72,6 +86,7 @@ class Conditions:
             and not self.counts_slot_usage
             and (replication.state.serves_fresh_data or settings.replica_serve_stale_data)
         )
+        self.is_ordinary = self.applies_writes and not self.refuses_reads
         self.is_replica = replication.state.is_replica
         self.min_replicas = settings.min_replicas_to_write if settings.min_replicas_max_lag else 0
         self.has_monitors = bool(server.monitors)

@@ -238,7 +238,7 @@ def test_old_data_is_shown_while_newer_data_of_the_same_history_comes(start: Sta
 
 
 def test_commands_that_fail_here_are_reported_and_counted(start: Start, by_hand: HandMaster) -> None:
-    replica = start("ours")
+    replica = start("ours", replica_read_only="no")  # A read-only one would refuse the reads.
     replica.call("REPLICAOF", "127.0.0.1", by_hand.port)
     by_hand.accept()
     by_hand.full_sync(0)
@@ -304,7 +304,7 @@ def stream_of(text: str) -> bytes:
 
 def test_writes_to_a_missing_database_are_skipped(start: Start, by_hand: HandMaster) -> None:
     """The database is selected by the snapshot, inside a transaction, and before a partial resync."""
-    replica = start("ours")
+    replica = start("ours", replica_read_only="no")  # A read-only one would refuse the reads.
     replica.call("REPLICAOF", "127.0.0.1", by_hand.port)
     by_hand.accept()
     by_hand.full_sync(0, EMPTY_RDB[:9] + b"\xfa\x0erepl-stream-db\x0220" + EMPTY_RDB[9:])
@@ -321,7 +321,8 @@ def test_writes_to_a_missing_database_are_skipped(start: Start, by_hand: HandMas
 
 
 def test_a_master_can_use_disabled_writes_but_no_other_disabled_command(start: Start, by_hand: HandMaster) -> None:
-    replica = start("ours", rename_command=[f"{name} ''" for name in ("DEL", "MULTI", "SELECT", "CONFIG", "EVAL")])
+    disabled = [f"{name} ''" for name in ("DEL", "MULTI", "SELECT", "CONFIG", "EVAL")]
+    replica = start("ours", rename_command=disabled, replica_read_only="no")  # A read-only one would refuse the reads.
     replica.call("REPLICAOF", "127.0.0.1", by_hand.port)
     by_hand.accept()
     by_hand.full_sync(0)

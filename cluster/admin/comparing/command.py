@@ -24,6 +24,7 @@ from cluster.admin.loading.restore_files import find_files
 from cluster.admin.loading.source_account import SourceAccount
 from cluster.admin.loading.source_login import source_login
 from cluster.admin.nodes.copy_checks import Survey
+from cluster.admin.nodes.failing_replicas import failure_of
 from cluster.admin.nodes.memory import evicts
 from cluster.admin.nodes.node_config import followers
 from cluster.admin.passwords import without_logins
@@ -162,6 +163,8 @@ class _Comparison:
             for replica in found[address]:
                 if replica.unreachable_reason or replica.info.get("loading") == "1":
                     self._console.left_out("node", str(replica.address), replica.unreachable_reason or "It is loading.")
+                elif "replica_failed_command" in replica.info:
+                    self._console.left_out("node", str(replica.address), f"It {failure_of(replica.info)}.")
                 else:
                     account.include(replica.address)
                     yield master, Node(router, replica.address, operand.database)

@@ -18,6 +18,7 @@ from cluster.admin.connection import Link, call_optional, info_fields
 from cluster.admin.errors import Refused
 from cluster.admin.nodes.clocks import Clock, read_with_clock
 from cluster.admin.nodes.durable_shards import rules_in
+from cluster.admin.nodes.failing_replicas import failure_of
 from cluster.admin.nodes.plain_shards import has_plain_port
 from cluster.admin.nodes.versions import is_hashslot
 
@@ -80,6 +81,8 @@ def require_data_server(node: Survey) -> None:
         raise Refused(f"[ERR] {node.address} is a Sentinel, which has no keys.", "Give the address of its master.")
     if node.info.get("loading") == "1":
         raise Refused(f"[ERR] {node.address} is loading its data.", "Nothing was changed. Repeat the command later.")
+    if "replica_failed_command" in node.info:
+        raise Refused(f"[ERR] The replica {node.address} {failure_of(node.info)}.", "Give the address of its master.")
     if "role" not in node.info and node.info.get("cluster_enabled") != "1":
         raise Refused(
             f"[ERR] {node.address} does not report a role in INFO, so it may be a proxy that shows only some keys.",

@@ -131,7 +131,8 @@ class LongQueries:
         server = self._server
         if query.dependencies is None:
             return None
-        return server.scripting.is_busy, server.loader.is_loading, server.conditions.refuses_data, query.dependencies()
+        refusals = server.conditions.refuses_data, server.conditions.refuses_reads
+        return server.scripting.is_busy, server.loader.is_loading, refusals, query.dependencies()
 
     def cancel(self, query: LongQuery) -> None:
         """Cancel a query, and admit the next waiting one."""

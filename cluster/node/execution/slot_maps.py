@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, final
 from cluster.slots.hashing import SLOT_COUNT, key_slot
 from cluster.slots.routing import NO_SLOT, SEVERAL_SLOTS, build_fast_map, build_replica_map, slot_of_keys
 from cluster.store.sessions.key_positions import keys_of
-from cluster.store.sessions.redirections import has_foreign_data
+from cluster.store.sessions.redirections import has_readable_copy
 from cluster.store.sessions.registry import Command
 
 if TYPE_CHECKING:
@@ -77,4 +77,4 @@ class SlotMaps:
             return slot == NO_SLOT
         if self.served[slot]:
             return True
-        return client.readonly and not is_write and self._copied[slot] == 1 and not has_foreign_data(self._server)
+        return client.readonly and not is_write and self._copied[slot] == 1 and has_readable_copy(self._server)

@@ -380,6 +380,12 @@ class BlockingTable:
         for waiter in list(self._blocked):
             attempt(server.report_exception, self._redirect_waiter, waiter, cluster)
 
+    def refuse_all(self, message: bytes) -> None:
+        """End all waits for keys: with a redirection if there is one, else with this error."""
+        self.redirect(at_once=True)
+        for waiter in list(self._blocked):
+            self._release(waiter, self._refuse(waiter, message))
+
     def _redirect_waiter(self, waiter: KeyWaiter, cluster: ClusterState) -> None:
         closed, slot = self._server.pauses.closed_slots, key_slot(waiter.keys[0])
         if closed and closed >> slot & 1:

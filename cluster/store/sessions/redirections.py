@@ -73,12 +73,17 @@ def has_foreign_data(server: Server) -> bool:
     )
 
 
+def has_readable_copy(server: Server) -> bool:
+    """Return False if this replica's data is of another shard or lacks a write, so that its master must serve reads."""
+    return not (server.conditions.refuses_reads or has_foreign_data(server))
+
+
 def readonly_flag(client: Session, slot: int) -> int:
     """Return Request.READONLY_SESSION if the client has sent READONLY and may read this node's copy of a slot, else 0.
 
-    It may not if the data is of another shard, or while an atomic slot migration hides the slot.
+    It may not without :func:`has_readable_copy`, or while an atomic slot migration hides the slot.
     """
-    if not client.readonly or has_foreign_data(client.server):
+    if not client.readonly or not has_readable_copy(client.server):
         return 0
     migrations = client.server.migrations
     hidden = 0 if migrations is None else migrations.engine.restriction.hidden

@@ -30,7 +30,7 @@ def two_benches() -> Iterator[tuple[ServerHarness, ServerHarness]]:
     """Provide two servers: only one of them makes every check and runs each request by itself."""
     with ServerHarness() as quick, ServerHarness() as careful:
         careful.server.conditions.refresh = lambda: None  # type: ignore[method-assign]
-        careful.server.conditions.is_ordinary = False
+        careful.server.conditions.is_ordinary = careful.server.conditions.applies_writes = False
         yield quick, careful
 
 

@@ -61,6 +61,7 @@ def _observe(bench: ServerHarness, is_careful: bool, listener: str, parts: list[
     for each in server.keyspace.databases:
         each.clear()
     server.replication.state.failed_command = b""
+    server.conditions.refresh()
     client = bench.connect()
     for request in _LISTENERS[listener]:
         client.ask(*request.split())
@@ -69,6 +70,7 @@ def _observe(bench: ServerHarness, is_careful: bool, listener: str, parts: list[
     units: list[object] = []
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(server.conditions, "is_ordinary", not is_careful)
+        patch.setattr(server.conditions, "applies_writes", not is_careful)
         patch.setattr(server.keyspace, "collects_effects", True)
         patch.setattr(server.event_loop, "replicate", units.append)
         patch.setattr(server.event_loop, "replicate_requests", lambda each, _encoded: units.extend([e] for e in each))

@@ -13,6 +13,7 @@ from unittest.mock import Mock
 import pytest
 import trio
 
+from cluster.base.errors import INCOMPLETE_REPLICA
 from cluster.base.late_imports import LATE_IMPORTS
 from cluster.node.replication import master_stream
 from cluster.store.keyspace.database import Database
@@ -24,6 +25,7 @@ from tests.support.sessions import NodeExited, ServerHarness
 from tests.support.wire import decode, encode
 from tests.write_failures.nodes import Master, requests_of, state_after_restart
 
+_REFUSED = b"-%b\r\n" % INCOMPLETE_REPLICA
 _LIBRARY = "'#!lua name=lib\\nredis.register_function(\"f\", function() end)'"
 
 
@@ -35,6 +37,12 @@ def acknowledged(replica: LaggingReplica) -> int:
     (effect,) = replica.server.replication.engine.send_ack()
     assert isinstance(effect, SendToMaster)
     return int(decode(effect.data)[2])
+
+
+def once_writable(replica: LaggingReplica, *request: str) -> bytes:
+    client = replica.connect()
+    client.ask("CONFIG", "SET", "replica-read-only", "no")
+    return client.ask(*request)
 
 
 @pytest.fixture
@@ -57,7 +65,7 @@ def test_an_error_in_a_transaction_is_reported(replica: LaggingReplica, script: 
     assert [line for line in replica.log if "WRONGTYPE" in line and "'INCR'" in line]
     assert replica.server.replication.state.failed_command == b"INCR"
     assert replica.server.statistics.internal_errors == 1
-    assert replica.connect().ask("GET", "b") == b"$1\r\n1\r\n"
+    assert once_writable(replica, "GET", "b") == b"$1\r\n1\r\n"
 
 
 @_TRANSACTIONS
@@ -77,7 +85,62 @@ def test_nothing_after_a_failed_write_is_acknowledged(replica: LaggingReplica, f
     replica.apply(stream_of("SET later 1"))
 
     assert acknowledged(replica) == len(earlier)
-    assert replica.connect().ask("EXISTS", "later") == b":1\r\n"
+    assert once_writable(replica, "EXISTS", "later") == b":1\r\n"
+
+
+_GAP = "APPEN_ k abc; SETRANGE k 3 !"
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        "GET k",
+        "DUMP k",
+        "SCAN 0",
+        "XREAD BLOCK 0 STREAMS s 0",
+        "FT.SEARCH index *",
+        """EVAL 'return redis.call("GET", "k")' 0""",
+        "FCALL_RO read 0",
+    ],
+)
+def test_a_replica_that_lacks_a_write_refuses_reads(replica: LaggingReplica, read: str) -> None:
+    function = "redis.register_function{function_name='read', flags={'no-writes', 'allow-stale'}, callback=%s}"
+    library = "#!lua name=lib\n" + function % "function() return redis.call('GET', 'k') end"
+    replica.apply(encode("FUNCTION", "LOAD", library) + stream_of(f"FT.CREATE index SCHEMA t TEXT; {_GAP}"))
+
+    assert replica.connect().send(stream_of(read)).startswith(b"-" + INCOMPLETE_REPLICA)
+
+
+def test_reads_that_began_before_the_failed_write_are_refused(replica: LaggingReplica) -> None:
+    queuing, waiting = replica.connect(), replica.connect()
+    assert queuing.send(stream_of("MULTI; GET k")) == b"+OK\r\n+QUEUED\r\n"
+    assert waiting.send(stream_of("XREAD BLOCK 0 STREAMS s $")) == b""
+
+    replica.apply(stream_of(f"{_GAP}; XADD s 2-0 f v"))
+    replica.run()
+
+    assert INCOMPLETE_REPLICA in queuing.ask("EXEC")
+    assert waiting.read() == _REFUSED
+
+
+def test_a_replica_that_lacks_a_write_serves_all_other_commands(replica: LaggingReplica) -> None:
+    subscriber = replica.connect()
+    subscriber.ask("SUBSCRIBE", "c")
+    replica.apply(stream_of(f"PFADD h a; {_GAP}; PFCOUNT h; PUBLISH c message"))
+    replica.run()
+
+    assert replica.server.statistics.internal_errors == 1
+    assert replica.server.conditions.applies_writes
+    assert subscriber.read() == encode("message", "c", "message")
+    for request in requests_of("PING; INFO; ROLE; DBSIZE; PUBLISH c m; FT._LIST; EVAL_RO 'return 1' 0"):
+        assert not replica.connect().ask(*request).startswith(b"-"), request
+
+
+@pytest.mark.parametrize("change", ["REPLICAOF NO ONE", "CONFIG SET replica-read-only no"])
+def test_a_promoted_or_writable_replica_serves_what_it_has(replica: LaggingReplica, change: str) -> None:
+    replica.apply(stream_of(_GAP))
+
+    assert replica.connect().send(stream_of(f"GET k; {change}; GET k")) == _REFUSED + b"+OK\r\n$4\r\n\0\0\0!\r\n"
 
 
 def test_a_shutdown_waits_only_until_such_a_replica_has_applied_the_stream(
@@ -178,6 +241,7 @@ def test_a_restart_does_not_hide_that_a_replica_lacks_a_write(
         assert trio.run(server.loader.load_at_start)
 
         assert server.replication.state.failed_command == lacks
+        assert restarted.connect().ask("GET", "a") == (_REFUSED if lacks else b"$1\r\n1\r\n")
 
 
 def test_a_field_named_vector_needs_no_numpy(replica: LaggingReplica, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,7 +22,7 @@ from cluster.extensions.search.permissions import check_again, may_use
 from cluster.extensions.search.requests import Request
 from cluster.extensions.search.schema import Definition
 from cluster.slots.ranges import ALL_SLOT_BITS
-from cluster.store.sessions.redirections import has_foreign_data
+from cluster.store.sessions.redirections import has_readable_copy
 from cluster.store.sessions.registry import Handler
 from cluster.store.sessions.session import Session
 
@@ -41,7 +41,7 @@ def needs_other_shards(client: Session) -> bool:
     if state is None or client.is_plain or _is_replayed(client):
         return False
     if (master := state.myself.master) is not None and client.readonly:
-        return to_bits(master.slots) != ALL_SLOT_BITS or has_foreign_data(server)
+        return to_bits(master.slots) != ALL_SLOT_BITS or not has_readable_copy(server)
     return bool(state.migrating) or to_bits(state.myself.slots) & usable_slots(server) != ALL_SLOT_BITS
 
 
