@@ -13,6 +13,7 @@ from unittest.mock import Mock
 import pytest
 import trio
 
+from cluster.base import clock
 from cluster.base.errors import INCOMPLETE_REPLICA
 from cluster.base.late_imports import LATE_IMPORTS
 from cluster.node.replication import master_stream
@@ -121,6 +122,21 @@ def test_reads_that_began_before_the_failed_write_are_refused(replica: LaggingRe
 
     assert INCOMPLETE_REPLICA in queuing.ask("EXEC")
     assert waiting.read() == _REFUSED
+
+
+def test_a_paused_query_is_refused_after_the_failed_write(still_time: FakeClock, replica: LaggingReplica) -> None:
+    replica.apply(stream_of("FT.CREATE index SCHEMA t TEXT; HSET h t text"))
+    replica.server.time_slices.query_slice_ms = 0
+    reader = replica.connect()
+    assert reader.ask("FT.SEARCH", "index", "*") == b""
+
+    replica.apply(stream_of(_GAP))
+    for _ in range(100):
+        still_time.pass_ms(1)
+        replica.server.timers.run_due(clock.monotonic_ms())
+        replica.run()
+
+    assert reader.read() == _REFUSED
 
 
 def test_a_replica_that_lacks_a_write_serves_all_other_commands(replica: LaggingReplica) -> None:

@@ -495,3 +495,16 @@ def test_fresh_data() -> None:
     world = given_connected_replica()
     assert world.replication.state.serves_fresh_data
     assert world.replication.state.failover is FailoverState.NONE
+
+
+def test_a_promotion_before_the_first_connection_ends_the_gap_of_the_snapshot() -> None:
+    """A replica of a cluster loads its snapshot before it follows its master, and may be promoted in between."""
+    world = World()
+    replication = world.replication
+    replication.restore_history(MASTER_ID, 900, 0, world.now_ms, as_replica=True)
+    replication.state.adopt_gap(b"APPEND")
+
+    effects = replication.unset_master(world.now_ms)
+
+    assert not replication.state.failed_command
+    assert any(isinstance(effect, Log) and "lacks a write" in effect.text for effect in effects)
