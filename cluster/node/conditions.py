@@ -32,7 +32,7 @@ class Conditions:
         self.applies_writes = False
         """True if the master's writes need no checks. Unlike ``is_ordinary``, it ignores ``refuses_reads``."""
         self.refuses_reads = False
-        """True for a read-only replica on which a command of its master has failed.
+        """True for a read-only replica on which a command of its master has failed, other than an index definition.
 
         Later writes can build values that no client wrote: after a skipped APPEND, SETRANGE pads with zero bytes.
         A member of a durable shard has its own rule (extensions/durability/failed_commands.py).
@@ -70,7 +70,7 @@ class Conditions:
         self.has_faults = server.faults.is_active
         self.counts_slot_usage = settings.cluster_slot_stats_enabled and settings.cluster_enabled
         self.refuses_reads = (
-            bool(replication.state.failed_command)
+            replication.state.lacks_key_write()
             and settings.replica_read_only
             and server.loader.is_replica()
             and not replication.state.rules.is_durable

@@ -124,6 +124,20 @@ def test_reads_that_began_before_the_failed_write_are_refused(replica: LaggingRe
     assert waiting.read() == _REFUSED
 
 
+def test_a_failed_index_definition_refuses_no_read_and_hides_no_later_failure(replica: LaggingReplica) -> None:
+    state, reader = replica.server.replication.state, replica.connect()
+    replica.apply(earlier := stream_of("SET a 1"))
+    replica.apply(stream_of("ft.create index SCHEMA t NOSUCH; FT.ALIASADD alias index"))
+    assert state.failed_command == b"ft.create"
+    assert reader.ask("GET", "a") == b"$1\r\n1\r\n"
+
+    replica.apply(stream_of(f"{_GAP}; FT.ALIASADD alias index"))
+
+    assert state.failed_command == b"APPEN_"
+    assert reader.ask("GET", "a") == _REFUSED
+    assert acknowledged(replica) == len(earlier)
+
+
 def test_a_paused_query_is_refused_after_the_failed_write(still_time: FakeClock, replica: LaggingReplica) -> None:
     replica.apply(stream_of("FT.CREATE index SCHEMA t TEXT; HSET h t text"))
     replica.server.time_slices.query_slice_ms = 0
@@ -240,10 +254,15 @@ def test_a_replica_stops_before_a_write_whose_code_is_missing(
 
 
 @pytest.mark.parametrize(
-    ("script", "lacks"), [("SET a 1", b""), ("RPUSH k x; INCR k", b"INCR"), (_VECTOR_INDEX, b"FT.CREATE")]
+    ("script", "lacks", "reply"),
+    [
+        ("SET a 1", b"", b"$1\r\n1\r\n"),
+        ("RPUSH k x; INCR k", b"INCR", _REFUSED),
+        (_VECTOR_INDEX, b"FT.CREATE", b"$-1\r\n"),
+    ],
 )
 def test_a_restart_does_not_hide_that_a_replica_lacks_a_write(
-    tmp_path: Path, script: str, lacks: bytes, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, script: str, lacks: bytes, reply: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with LaggingReplica(dir=str(tmp_path)) as replica:
         replica.apply(stream_of(script))
@@ -257,7 +276,7 @@ def test_a_restart_does_not_hide_that_a_replica_lacks_a_write(
         assert trio.run(server.loader.load_at_start)
 
         assert server.replication.state.failed_command == lacks
-        assert restarted.connect().ask("GET", "a") == (_REFUSED if lacks else b"$1\r\n1\r\n")
+        assert restarted.connect().ask("GET", "a") == reply
 
 
 def test_a_field_named_vector_needs_no_numpy(replica: LaggingReplica, monkeypatch: pytest.MonkeyPatch) -> None:
