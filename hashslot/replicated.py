@@ -206,14 +206,12 @@ class Sentinel(Replication):
     instead pass ``directives={"requirepass": ...}``.
     """
 
-    service_name = "mymaster"
-
     def __init__(
         self,
         replicas: int = 2,
         sentinels: int = 3,
         *,
-        service_name: str = service_name,
+        service_name: str = "mymaster",
         sentinel_password: str | None = None,
         sentinel_port: int | None = None,
         **options: Unpack[Options],
