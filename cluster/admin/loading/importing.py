@@ -51,7 +51,7 @@ _TRIES: Final = 10
 class ImportOptions:
     source: Address
     credentials: Credentials
-    database: int = 0  # Of a single server. Its keys go to database 0. With 0, a target with a plain port gets all.
+    database: int = 0  # Of a single server. Its keys go to database 0.
     replace: bool = False
     timeout_ms: int = 60_000
     names_database: bool = False  # The URL has asked for one database, so the others are not missed.
@@ -117,7 +117,7 @@ class _Import:
         self._time_command = b"PEXPIRETIME" if self._has_exact_times else b"PTTL"
         self._evicts = any(map(evicts, loader.infos.values()))
         is_plain = any(map(has_plain_port, loader.infos.values()))
-        self._keeps_databases = source.is_cluster or options.all_databases or (is_plain and not options.database)
+        self._keeps_databases = source.is_cluster or options.all_databases or (is_plain and not options.names_database)
         self._counts = Counter(imported=0, left_out=0)
         self._newer_versions: set[int] = set()
 

@@ -190,6 +190,21 @@ def test_the_tools_bring_all_databases_and_take_no_slot(shard: Shard, plain: Raw
     assert "has a plain port, which needs one shard" in refused.stdout + refused.stderr
 
 
+def test_import_from_a_url_that_names_database_0_leaves_the_other_databases_alone(
+    shard: Shard, plain: RawConnection
+) -> None:
+    plain.call("SELECT", 7)
+    plain.call("SET", "a", "target")
+    with OurNode() as source, source.raw() as old:
+        for index in (0, 7):
+            old.call("SELECT", index)
+            old.call("SET", "a", index)
+        tool("import", shard.master.address, "--from", f"redis://{source.address}/0", "--replace")
+    assert plain.call("GET", "a") == b"target"
+    plain.call("SELECT", 0)
+    assert plain.call("GET", "a") == b"0"
+
+
 def test_a_restore_at_the_plain_port_gives_every_node_the_users(
     shard: Shard, plain: RawConnection, tmp_path: Path
 ) -> None:
