@@ -245,6 +245,17 @@ def test_a_refill_after_shutdown_nosave_is_found(monkeypatch: pytest.MonkeyPatch
         lost(f"servers 2; {OLD_SNAPSHOT}; stop node0 NOSAVE; start node0; wait 1500")
 
 
+def test_json_documents_are_compared_with_those_of_the_restored_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
+    writes = "burst 300 20; wait 300"
+    steps = f"servers 2; clients json; {writes}; send node0 SAVE; {writes}; writes off; wait 20"
+    steps += "; stop node0 NOSAVE; start node0; wait 1500"
+    assert lost(steps)
+
+    monkeypatch.setattr("cluster.node.process.shutdown.Stopping.rolls_back", False)
+    with pytest.raises(AssertionError, match="not with the restored snapshot"):
+        lost(steps)
+
+
 @pytest.mark.parametrize(
     ("steps", "node", "waiver"),
     [

@@ -28,7 +28,7 @@ from collections import deque
 from fnmatch import fnmatch
 from typing import Final, NamedTuple
 
-from cluster.simulation.checkers.kept_files import strings_in
+from cluster.simulation.checkers.kept_files import texts_in
 from cluster.simulation.checkers.rule import Rule
 from cluster.simulation.checkers.state_history import State, StateHistory, Versions
 from cluster.simulation.checkers.syncs import MANIFEST, has_hole, log_paths, promises_syncs
@@ -245,7 +245,7 @@ class FileChecker(Rule):
         loads_log = node.settings.appendonly and self._manifests[node]
         if (wanted := self._restores[node]) and not loads_log and not node.is_durable:
             for item in self.world.clients.items:
-                if type(value := item.value_on(node)) is bytes and value != strings_in(wanted).get(item.keys[0]):
+                if type(value := item.value_on(node)) is bytes and value != texts_in(wanted).get(item.keys[0]):
                     self.world.fail(f"{node} starts with {item} as {short(value)}, not with the restored snapshot")
         lower_bound = log.written if loads_log else snapshot.lower_bound_at_start()
         state_history.loaded(like=self._check_start(node, lower_bound))

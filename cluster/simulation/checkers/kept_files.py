@@ -8,9 +8,8 @@ import re
 from typing import Any
 
 from cluster.base.errors import RdbError
-from cluster.simulation.clients.items import Item
+from cluster.simulation.clients.items import Item, text_of
 from cluster.simulation.machines.node import DIR, Node
-from cluster.store.keyspace import strings
 from cluster.store.persistence.rdb_reader import RdbParser, RdbSink
 
 
@@ -29,23 +28,23 @@ def has_in_file(nodes: list[Node], item: Item, entry: bytes) -> bool:
 
 def _has(content: bytes, key: bytes, entry: bytes) -> bool:
     if content.startswith((b"REDIS", b"VALKEY")):
-        return entry in strings_in(content).get(key, b"")
+        return entry in texts_in(content).get(key, b"")
     # The value follows the key: in an AOF on a line of its own, and in a lost-writes file on the same line.
     return re.search(re.escape(key) + rb'(\r\n\$\d+\r\n|"? ).*' + re.escape(entry), content) is not None
 
 
-class _Strings(RdbSink):
+class _Texts(RdbSink):
     def __init__(self) -> None:
         self.values: dict[bytes, bytes] = {}
 
     def key(self, database: int, key: bytes, value: Any, *_details: int | None) -> None:
-        if strings.is_string(value):
-            self.values[key] = strings.to_bytes(value)
+        if (text := text_of(value)) is not None:
+            self.values[key] = text
 
 
 @functools.lru_cache(16)
-def strings_in(snapshot: bytes) -> dict[bytes, bytes]:
-    sink = _Strings()
+def texts_in(snapshot: bytes) -> dict[bytes, bytes]:
+    sink = _Texts()
     parser = RdbParser(sink)
     parser.feed(snapshot)
     parser.feed_end()

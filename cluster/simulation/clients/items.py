@@ -141,6 +141,13 @@ _CONTENTS: Final[dict[bytes, Callable[[Any], Value]]] = {
 """The form of each type but strings. A stream is its entries, and its pending entries."""
 
 
+def text_of(stored: Any) -> bytes | None:
+    """Return the value of an unpacked key if its form is a text, as that of a string or a JSON document is."""
+    if strings.is_string(stored):
+        return strings.to_bytes(stored)
+    return stored.text if stored.type_name == b"ReJSON-RL" else None
+
+
 def _stored(database: Database, key: bytes) -> Value:
     stored: Any = database.peek(key)
     if stored is None:
