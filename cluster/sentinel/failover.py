@@ -196,10 +196,14 @@ def _may_give_up_data(ctx: Context, master: Master, *, is_manual: bool) -> bool:
 
     An operator decides that at once. A Sentinel decides it only for a master that it knows to have no files, because
     any other would lose them to the empty replica when it returns, however late. A master that has become a replica
-    has no data of its own to lose.
+    has passed its data on, unless it follows its own replica: A hands over to B, and B restarts empty as A's replica.
+    A then has the only copy, and :func:`_select` makes it a master again.
     """
     if is_manual:
         return bool(master.flags & Flag.S_DOWN) or master.link.lost_ms is not None
+    if _follows_itself(ctx, master):
+        is_running = ctx.age_ms(master.link.last_available_ms) <= NEWS_PERIODS * ctx.state.timings.ping_period
+        return master.saves_nothing and not is_running and _is_master_gone(ctx, master)
     return (master.saves_nothing or not master.reports_master) and _is_master_gone(ctx, master)
 
 

@@ -392,6 +392,27 @@ def test_master_that_follows_its_own_replica_is_made_a_master_again(sources: tup
     assert ("1: SLAVEOF NO ONE" in step(bench, {"b.priority": 0, "c.priority": 0})) is is_freed
 
 
+@pytest.mark.parametrize(
+    ("facts", "promotions"),
+    [
+        ({}, ["1: SLAVEOF NO ONE"]),
+        (CACHE, ["1: SLAVEOF NO ONE"]),
+        ({"master.link.last_available_ms": NOW_MS - TIMEOUT_MS}, ["1: SLAVEOF NO ONE"]),
+        (CACHE | {"master.link.last_available_ms": NOW_MS - TIMEOUT_MS}, ["2: SLAVEOF NO ONE"]),
+        ({"b.reports_master": True}, ["2: SLAVEOF NO ONE"]),
+    ],
+    ids=rows,
+)
+def test_master_that_follows_its_own_empty_replica_keeps_its_data(facts: Facts, promotions: list[str]) -> None:
+    bench = RuleHarness().in_state(State.SELECT_SLAVE, Flag.S_DOWN, age_ms=5000)
+    for server, port in ((bench.master, 2), (bench.b, 1), (bench.c, 1)):
+        server.reports_master, server.source_host, server.source_port = False, f"10.0.0.{port}", port
+
+    effects = step(bench, EMPTY, {"master.s_down_since_ms": NOW_MS - TIMEOUT_MS}, facts)
+
+    assert [effect for effect in effects if effect.endswith("SLAVEOF NO ONE")] == promotions
+
+
 # The promotion
 
 
