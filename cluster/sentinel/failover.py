@@ -175,7 +175,21 @@ def select_replica(ctx: Context, master: Master, *, is_manual: bool, needs_link:
         good = [replica for replica in good if health.may_replace_now(ctx, replica)]
     if not (_is_data_lost(master) and _may_give_up_data(ctx, master, is_manual=is_manual)):
         good = [replica for replica in good if not replica.is_without_data]
-    return _best_of(good) if good else None
+    best = _best_of(good) if good else None
+    return None if best is None or (not is_manual and _should_master_resume(ctx, master, best)) else best
+
+
+def _should_master_resume(ctx: Context, master: Master, replica: Replica) -> bool:
+    """Return whether a master that follows its own replica is running, and provably has newer data than ``replica``.
+
+    A hands over to B, and B restarts from an old snapshot, with the configuration file that makes it A's replica.
+    """
+    is_ahead = compare(master.history, replica.history) is Order.AHEAD
+    return is_ahead and _answers(ctx, master) and _follows_itself(ctx, master)
+
+
+def _answers(ctx: Context, server: DataInstance) -> bool:
+    return ctx.age_ms(server.link.last_available_ms) <= NEWS_PERIODS * ctx.state.timings.ping_period
 
 
 def _has_link(replica: Replica) -> bool:
@@ -202,8 +216,7 @@ def _may_give_up_data(ctx: Context, master: Master, *, is_manual: bool) -> bool:
     if is_manual:
         return bool(master.flags & Flag.S_DOWN) or master.link.lost_ms is not None
     if _follows_itself(ctx, master):
-        is_running = ctx.age_ms(master.link.last_available_ms) <= NEWS_PERIODS * ctx.state.timings.ping_period
-        return master.saves_nothing and not is_running and _is_master_gone(ctx, master)
+        return master.saves_nothing and not _answers(ctx, master) and _is_master_gone(ctx, master)
     return (master.saves_nothing or not master.reports_master) and _is_master_gone(ctx, master)
 
 
@@ -251,7 +264,7 @@ def _is_good(ctx: Context, master: Master, replica: Replica) -> bool:
     return (
         not replica.is_down
         and not replica.link.is_disconnected
-        and ctx.age_ms(replica.link.last_available_ms) <= NEWS_PERIODS * timings.ping_period
+        and _answers(ctx, replica)
         and replica.priority != 0
         and ctx.age_ms(replica.info_refresh_ms) <= info_age_ms_max
         and replica.source_down_ms <= source_down_ms_max
@@ -307,10 +320,19 @@ def _awaits_master(ctx: Context, master: Master) -> bool:
     return not _has_answered(master) and ctx.age_ms(master.plain_request_ms) < patience_ms
 
 
+def _has_just_resumed(ctx: Context, master: Master) -> bool:
+    """Return whether a master that counts as down has just got its role back. The next tick finds that it is up."""
+    age_ms_max = min(ctx.age_ms(master.s_down_since_ms), ctx.state.timings.ping_period)
+    was_replica = master.source_host is not None
+    return was_replica and master.reports_master and ctx.age_ms(master.role_reported_ms) < age_ms_max
+
+
 def _select(ctx: Context, master: Master) -> None:
     is_manual = bool(master.flags & Flag.FORCE_FAILOVER)
     if not is_manual and not master.flags & Flag.S_DOWN:
         _abort(ctx, master, "no-good-slave")  # The master came back while no replica could be promoted.
+        return
+    if not is_manual and _has_just_resumed(ctx, master):
         return
     is_news_on_its_way = any(each.info_is_pending and not each.is_down for each in master.replicas.values())
     if is_news_on_its_way and ctx.age_ms(master.failover_state_ms) < NEWS_WAIT_MS:

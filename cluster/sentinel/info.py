@@ -118,12 +118,12 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
     instance.persistence_level = leading_integer(fields.get("persistence_level", "0"))
     instance.is_hashslot = "hashslot_version" in fields
     instance.replid = fields.get("master_replid", "")
+    instance.history = parse_history(fields.get("replica_history", ""))
     instance.maxmemory = leading_integer(fields.get("maxmemory", "0"))
     if isinstance(instance, Replica):
         down_s = leading_integer(fields.get("master_link_down_since_seconds", "0"))
         instance.source_down_ms = max(down_s, 0) * 1000
         instance.has_whole_stream = "replica_has_whole_stream" in fields
-        instance.history = parse_history(fields.get("replica_history", ""))
         has_keys = any(name.startswith("db") and value.startswith("keys=") for name, value in fields.items())
         has_no_source = down_s < 0 or fields.get("role") == "master"  # A former master can have restarted empty.
         # A master that has run since an operator replaced it has lost nothing, even if its data set is empty.

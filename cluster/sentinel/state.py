@@ -177,6 +177,8 @@ class DataInstance(Instance):
     replid: str = ""
     offset: int = 0
     """The server's position in the replication stream."""
+    history: ReplicationHistory = attrs.field(factory=ReplicationHistory)
+    """The replication history in the last INFO. It is empty for Redis, and for a server that acts as a master."""
     persistence_level: int = UNKNOWN
     """See persistence_levels.py. Redis reports none."""
     is_hashslot: bool = False
@@ -256,8 +258,6 @@ class Replica(DataInstance):
 
     master: Master = attrs.field(kw_only=True)
     priority: int = DEFAULT_PRIORITY
-    history: ReplicationHistory = attrs.field(factory=ReplicationHistory)
-    """The replication history in the last INFO. It is empty for Redis."""
     has_whole_stream: bool = False
     has_missed_command: bool = False
     """True if the replica's INFO names a command of its master that failed."""

@@ -413,6 +413,43 @@ def test_master_that_follows_its_own_empty_replica_keeps_its_data(facts: Facts, 
     assert [effect for effect in effects if effect.endswith("SLAVEOF NO ONE")] == promotions
 
 
+@pytest.mark.parametrize(
+    ("facts", "automatic"),
+    [
+        ({}, None),
+        ({"b.history": history(("old", 900))}, "b"),
+        ({"b.history": history(("new", 950), ("old", 900))}, "b"),
+        ({"b.history": ReplicationHistory()}, "b"),
+        ({"master.link.last_available_ms": NOW_MS - TIMEOUT_MS}, "b"),
+        ({"master.source_port": 9}, "b"),
+    ],
+    ids=rows,
+)
+def test_replica_does_not_replace_a_running_master_that_follows_it_and_is_ahead(
+    facts: Facts, automatic: str | None
+) -> None:
+    bench = RuleHarness()
+    for server, port, offset in ((bench.master, 2, 900), (bench.b, 1, 500)):
+        server.reports_master, server.source_host, server.source_port = False, f"10.0.0.{port}", port
+        server.history = history(("old", offset))
+    given(bench, DOWN, facts)
+
+    chosen = [failover.select_replica(bench.ctx, bench.master, is_manual=is_manual) for is_manual in (False, True)]
+
+    assert chosen == [automatic and bench.b, bench.b]
+
+
+@pytest.mark.parametrize(("age_ms", "is_replaced"), [(0, False), (999, False), (1000, True)])
+def test_sentinel_does_not_replace_a_master_that_has_just_got_its_role_back(age_ms: int, is_replaced: bool) -> None:
+    bench = RuleHarness().in_state(State.SELECT_SLAVE, Flag.S_DOWN, age_ms=5000)
+
+    given(bench.master, {"source_host": "10.0.0.2", "s_down_since_ms": NOW_MS - 5000})
+
+    effects = step(bench, {"master.role_reported_ms": NOW_MS - age_ms})
+
+    assert ("2: SLAVEOF NO ONE" in effects) is is_replaced
+
+
 # The promotion
 
 
