@@ -318,8 +318,8 @@ def _restore_options(parser: argparse.ArgumentParser) -> None:
         help="if backup --follow wrote DIR: the time to restore, such as 2027-01-31T14:04:59Z, or latest",
     )
     add("--list", action="store_true", help="show the periods that --at can restore; takes DIR and no address")
-    text = "with --list: show the last restore point before each use of WORD, a Redis command or a key; repeatable"
-    add("--find", action="append", default=[], metavar="WORD", help=text)
+    text = "with --list: show the last restore point before each write with this command or key name; repeatable"
+    add("--find", action="append", default=[], metavar="NAME", help=text)
     add("--slots", metavar="SLOTS", help="only the keys of slots such as 0-99,120")
     add("--match", action="append", default=[], metavar="PATTERN", help="only keys that match, as in SCAN; repeatable")
     mode = parser.add_mutually_exclusive_group()
@@ -721,10 +721,10 @@ COMMANDS: dict[str, Command] = {
         at_least=2,
         more="A word that begins with two hyphens counts as an option of the CLI, even inside the Redis command, and\n"
         "an unknown option is refused. To send such a word to the nodes, put -- before the Redis command.\n"
-        "A word with one hyphen, such as -1 or -c, is sent to the nodes. However, if you spell the command as for\n"
-        "redis-cli (--cluster call), the CLI takes redis-cli's options for itself, including -c.\n"
-        "Two options, placed before call, read an argument from standard input: -x appends that argument to the\n"
-        "command, and -X TAG puts it in the place of the word TAG.",
+        "A word with one hyphen, such as -1 or -c, is sent to the nodes. If you write --cluster call instead\n"
+        "of 'call', the CLI takes -c and redis-cli's other options for itself, as redis-cli does.\n"
+        "Two options, placed before 'call', read an argument from standard input: -x appends that argument to the\n"
+        "Redis command, and -X TAG puts it in the place of the word TAG.",
     ),
     "run": _local(
         "-- program ...",
@@ -747,7 +747,7 @@ COMMANDS: dict[str, Command] = {
         "show the role of each server",
         "status --json",
         more="With an address, as in 'status 10.0.0.1:7000', it shows the table of any cluster, and takes the options\n"
-        "of info.",
+        "of 'info'.",
     ),
     "reset": _local("", "delete all data, clear all faults, and restore the initial roles", "reset", deletes_data=True),
     "down": _local("", "stop the servers", "down", deletes_data=True),

@@ -11,6 +11,10 @@ from tests.support.pages import REPOSITORY, cells, with_generated
 DOCUMENT = REPOSITORY / "docs" / "reference" / "cli.md"
 
 _COMMAND_HEADING = re.compile(r"^### ([a-z-]+)$", re.M)
+_COMMAND = "|".join(["redis-cli", *COMMANDS])
+_OPTION = r"--cluster call|--[a-z][\w-]*(?: \d+(?:\.\d+)*)?|-X TAG|-[a-z\d]\b|--(?= )"
+_CODE = re.compile(rf"(?<![\w`-])(?:'(?P<quoted>(?:{_COMMAND})\b[^']*)'|(?:(?:{_COMMAND}) )?(?:{_OPTION}))")
+"""A command in quotes, or an option together with the command before it and the number after it."""
 _TABLE_ANCHOR = "control-local-servers-and-inject-faults"
 _SHARES_OPTIONS_WITH = {
     **dict.fromkeys(["del-node", "shrink", "rebalance", "fix"], "reshard"),
@@ -27,8 +31,8 @@ _NEED_AN_EXAMPLE = {"create", "hand-over", "reshard", "call", "copy-config", "ro
 
 
 def marked(text: str) -> str:
-    """Return a help text as Markdown, with its options as code."""
-    return re.sub(r"(?<![\w`-])--[a-z][\w-]*", r"`\g<0>`", text).replace("<", "&lt;")
+    """Return a help text as Markdown, with its commands and options as code."""
+    return _CODE.sub(lambda code: f"`{code['quoted'] or code[0]}`", text).replace("<", "&lt;")
 
 
 def options_of(parser: argparse.ArgumentParser) -> dict[str, str]:

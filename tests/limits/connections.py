@@ -60,7 +60,7 @@ def _wait_for_a_master() -> None:
         )
 
 
-@row("data that a replica buffers for a plain-port connection that it proxies to the master")
+@row("buffer of a proxied connection to the plain port")
 def _bytes_of_a_relay() -> None:
     (client, client_side), (master, master_side) = socket.socketpair(), socket.socketpair()
     with ServerHarness() as bench, client, master:

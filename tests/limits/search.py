@@ -103,7 +103,7 @@ refused_result("properties of `GROUPBY`", "GROUPBY", 1025, *["@t"] * 1025)
 refused_result("steps of `FT.AGGREGATE`", *["FILTER", "1"] * 65)
 refused_result("properties of `SORTBY` in `FT.AGGREGATE`", "SORTBY", 9, *["@t"] * 9)
 refused_result(
-    "groups that one row joins in `GROUPBY`, one for each combination of the elements of its list properties",
+    "groups of `GROUPBY` that contain the same row (see below)",
     "APPLY",
     _split_into(101),
     "AS",
