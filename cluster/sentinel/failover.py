@@ -16,7 +16,7 @@ from cluster.sentinel import election, health, instances, links
 from cluster.sentinel.context import Context
 from cluster.sentinel.effects import Crash, Level, LogDelay, RequestKind
 from cluster.sentinel.state import DataInstance, FailoverState, Flag, Master, Replica
-from cluster.store.replication.history import Order, compare
+from cluster.store.replication.history import Order, compare, contains
 
 NEWS_WAIT_MS: Final = 100
 """The longest time for which the choice of a replica waits for the replicas' answers to INFO."""
@@ -185,7 +185,21 @@ def _should_master_resume(ctx: Context, master: Master, replica: Replica) -> boo
     A hands over to B, and B restarts from an old snapshot, with the configuration file that makes it A's replica.
     """
     is_ahead = compare(master.history, replica.history) is Order.AHEAD
-    return is_ahead and _answers(ctx, master) and _follows_itself(ctx, master)
+    return is_ahead and _answers(ctx, master) and _may_resume(ctx, master)
+
+
+def _may_resume(ctx: Context, master: Master) -> bool:
+    """Return whether the master follows its own replica, and can be a master again without erasing newer data there.
+
+    Master B restarts empty, with a command line that makes it a replica of A, while its replica A is down. As in Redis,
+    nobody serves until A returns and is promoted. A replica with priority 0 is never promoted, so it does not count.
+    """
+    host, port = master.source_host or "", master.source_port
+    return _follows_itself(ctx, master) and all(
+        each.is_without_data or each.priority == 0 or contains(master.history, each.history)
+        for each in master.replicas.values()
+        if ctx.is_at(each.address, host, port)
+    )
 
 
 def _answers(ctx: Context, server: DataInstance) -> bool:
@@ -345,9 +359,11 @@ def _select(ctx: Context, master: Master) -> None:
         # The last INFO of a replica that is up may be too old, because the period was ten seconds. It is a second now.
         gives_up = ctx.fails_over_like_redis and _would_redis_give_up(ctx, master)
         if gives_up or not can_wait or all(each.is_down or each.priority == 0 for each in master.replicas.values()):
-            if _follows_itself(ctx, master):
+            if _follows_itself(ctx, master) and not _may_resume(ctx, master):
+                text = f"The master of {master.name} is a replica of its own replica, which may have newer data."
+                ctx.log(Level.WARNING, f"{text} Send REPLICAOF NO ONE to the server whose data you want to keep.")
+            elif _follows_itself(ctx, master) and links.send_replicaof(ctx, master, None):
                 ctx.log(Level.WARNING, "The master is a replica of its own replica. Turning it into a master again.")
-                links.send_replicaof(ctx, master, None)
             elif not master.saves_nothing and _is_data_lost(master) and master.flags & Flag.S_DOWN:
                 text = f"No replica of {master.name} is up with data, and the master may return with its files."
                 ctx.log(Level.WARNING, f"{text} SENTINEL FAILOVER promotes an empty replica, which erases them.")

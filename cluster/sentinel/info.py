@@ -26,7 +26,7 @@ from cluster.sentinel.state import (
     Replica,
     master_of,
 )
-from cluster.store.replication.history import parse_history
+from cluster.store.replication.history import ReplicationHistory, parse_history
 
 _WAIT_FOR_NEWS_PERIODS: Final = 4
 """The number of publish periods to wait before a replica that reports itself as master is made a replica again.
@@ -132,6 +132,8 @@ def _note_source(ctx: Context, instance: DataInstance, fields: dict[str, str]) -
     elif isinstance(instance, Master):
         instance.offset = leading_integer(fields.get("master_repl_offset", "0"))
         instance.is_loading = fields.get("loading") == "1"
+        if "replica_failed_command" in fields:  # It lacks a write that its history counts.
+            instance.history = ReplicationHistory()
         ctx.needs_save |= instance.saves_nothing != _saves_nothing(instance, fields)
         instance.saves_nothing = _saves_nothing(instance, fields)
     if fields.get("role") != "slave":

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.gossip.extensions.persistence_levels import SAVES_NOTHING
-from cluster.sentinel import failover
+from cluster.sentinel import failover, info
 from cluster.sentinel.state import FailoverState as State
 from cluster.sentinel.state import Flag
 from cluster.store.replication.history import ReplicationHistory, Span
@@ -437,6 +437,38 @@ def test_replica_does_not_replace_a_running_master_that_follows_it_and_is_ahead(
     chosen = [failover.select_replica(bench.ctx, bench.master, is_manual=is_manual) for is_manual in (False, True)]
 
     assert chosen == [automatic and bench.b, bench.b]
+
+
+@pytest.mark.parametrize(
+    ("facts", "promotions"),
+    [
+        ({}, []),
+        ({"b.history": ReplicationHistory()}, []),
+        ({"b.history": history(("old", 900))}, ["1: SLAVEOF NO ONE"]),
+        ({"b.is_without_data": True}, ["1: SLAVEOF NO ONE"]),
+        ({"b.priority": 0}, ["1: SLAVEOF NO ONE"]),
+        ({"c.priority": 100}, ["3: SLAVEOF NO ONE"]),
+    ],
+    ids=rows,
+)
+def test_master_does_not_resume_if_its_unreachable_source_may_be_ahead(facts: Facts, promotions: list[str]) -> None:
+    bench = RuleHarness().in_state(State.SELECT_SLAVE, Flag.S_DOWN, age_ms=5000)
+    for server, port, offset in ((bench.master, 2, 900), (bench.b, 1, 950), (bench.c, 1, 500)):
+        server.reports_master, server.source_host, server.source_port = False, f"10.0.0.{port}", port
+        server.history = history(("old", offset))
+
+    effects = step(bench, {"b.link.last_available_ms": NOW_MS - TIMEOUT_MS, "c.priority": 0}, facts)
+
+    assert [effect for effect in effects if effect.endswith("SLAVEOF NO ONE")] == promotions
+
+
+@pytest.mark.parametrize(("line", "is_known"), [("", True), ("replica_failed_command:set", False)])
+def test_history_of_a_master_that_has_missed_a_command_proves_nothing(line: str, is_known: bool) -> None:
+    bench, span = RuleHarness(), f"{'a' * 40}:900:900"
+
+    info.receive(bench.ctx, bench.master, f"role:slave\r\nreplica_history:{span} {span}\r\n{line}\r\n".encode())
+
+    assert (bench.master.history.position is not None) is is_known
 
 
 @pytest.mark.parametrize(("age_ms", "is_replaced"), [(0, False), (999, False), (1000, True)])
