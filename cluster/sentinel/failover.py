@@ -364,6 +364,7 @@ def _select(ctx: Context, master: Master) -> None:
                 ctx.log(Level.WARNING, f"{text} Send REPLICAOF NO ONE to the server whose data you want to keep.")
             elif _follows_itself(ctx, master) and links.send_replicaof(ctx, master, None):
                 ctx.log(Level.WARNING, "The master is a replica of its own replica. Turning it into a master again.")
+                links.ask_info(ctx, master)  # Otherwise the next attempt could replace it while it accepts writes.
             elif not master.saves_nothing and _is_data_lost(master) and master.flags & Flag.S_DOWN:
                 text = f"No replica of {master.name} is up with data, and the master may return with its files."
                 ctx.log(Level.WARNING, f"{text} SENTINEL FAILOVER promotes an empty replica, which erases them.")
