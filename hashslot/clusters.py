@@ -123,9 +123,8 @@ class Cluster(ServerSet):
     def client(self, **options: Any) -> RedisCluster:
         """Return a ``redis.cluster.RedisCluster``.
 
-        After a failover, this client finds the new master at once. With its default settings, redis-py 8 would look
-        for a new master only once per second. If a test had stopped the clock, for example with freezegun, that second
-        would never pass.
+        The client is configured to find the new master at once after a failover. By default, redis-py 8 looks for a new
+        master only once per second, and so never finds it in a test that has frozen the clock.
         """
         from redis.cluster import ClusterNode, RedisCluster
 

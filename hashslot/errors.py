@@ -35,8 +35,8 @@ class Unsupported(unittest.SkipTest):
 class UnusedFault(UserWarning):
     """Warns that a test has not experienced a fault that it asked for.
 
-    One cause is a fault that was meant for a command which no client sent. The other is a fault that failed partway, if
-    ``heal`` has not already reported that failure.
+    For example, the test called ``lose_reply``, but no client sent a write. The warning also reports a fault that
+    failed partway, unless ``heal`` has already raised FaultError for it.
 
     If a test under ``simulate`` sends no requests at all, no fault can affect it. In that case, UnusedFault is raised
     as an exception, and the test fails.

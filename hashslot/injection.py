@@ -515,9 +515,9 @@ class FaultInjection(Topology):
     ) -> Server:
         """Make a server execute the next write and close the client's connection instead of replying.
 
-        The fault hits the next ``count`` commands. If you give ``command`` or ``key``, it hits only commands with that
-        name or that key. If you omit ``node``, the fault is injected into the master of ``key``. If you omit both, the
-        set must have only one master.
+        The fault occurs ``count`` times. ``command`` aims it at the commands with that name, and ``key`` restricts it
+        to commands with that key. ``node`` defaults to the master of ``key``. In a set with several masters, you must
+        give ``node`` or ``key``.
         """
         return self._inject_command_fault("lose_reply", node, count, command, key, "")
 
