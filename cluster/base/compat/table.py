@@ -54,7 +54,7 @@ class CompatMode:
         self.has_shutdown_failover: Final = valkey  # The real server has SHUTDOWN FAILOVER.
 
         # --- Keys and strings
-        # SET has IFEQ even with `strict-compatibility yes`. Without that setting, it has IFEQ in every mode.
+        # SET … IFEQ, which every mode has by default, remains available with `strict-compatibility yes`.
         self.has_ifeq: Final = valkey
         self.msetex_errors: Final = (  # MSETEX refuses a bad number of keys, and too few keys, with these errors.
             (b"ERR invalid numkeys value or out of range", b"ERR syntax error")
