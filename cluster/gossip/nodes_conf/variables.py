@@ -47,6 +47,7 @@ VARIABLES: Final = (
     Variable("outdatedSlots", "stale_keys.outdated", _SLOTS),
     Variable("movedSlots", "migrations.departed", _SLOTS),
     Variable("foreignData", "has_foreign_data", _FLAG),
+    Variable("predecessor", "predecessor_id", _TEXT),
     Variable("leftCluster", "has_left_cluster", _FLAG),
     Variable("keysFile", "has_keys_file", _FLAG),
     Variable("invited", "invited", _WORDS),

@@ -158,7 +158,7 @@ class KnownReplicas:
             return
         cluster, version = server.cluster, server.data.history_tracker.version
         expected: set[Address | str] = {*(self.addresses if cluster is None else ())}
-        expected.update(node.node_id for node in (() if cluster is None else cluster.myself.replicas))
+        expected.update(node.node_id for node in (() if cluster is None else cluster.expected_replicas()))
         self._heard_ms = dict.fromkeys(expected, now_ms) | self._heard_ms
         for client, announced in self._online():
             name = _address_of(client, announced) if cluster is None else announced.node_id
@@ -191,7 +191,7 @@ class KnownReplicas:
     def note_flush(self) -> None:
         """Rule out the replicas that miss this flush, because they would undo it."""
         server, state = self._server, self._server.replication.state
-        has_replicas = server.cluster is not None and server.cluster.myself.replicas
+        has_replicas = server.cluster is not None and server.cluster.expected_replicas()
         if (self.streams or has_replicas) and not server.loader.is_loading:
             self.streams = [Span.exactly(state.replid, state.master_repl_offset + 1)]
             self._keep_only({_address_of(*each) for each in self._online()})

@@ -136,7 +136,7 @@ class Refill:
         """Under Sentinel, even a master that may not refill asks its replicas, because one may have replaced it."""
         server = self._server
         if server.cluster is not None:
-            return plan.may_refill and bool(server.cluster.myself.replicas)
+            return plan.may_refill and bool(server.cluster.expected_replicas())
         is_ordinary_master = not (server.loader.is_replica() or server.settings.fails_over_like_redis)
         return plan.may_refill or (is_ordinary_master and self.replicas.was_monitored)
 
@@ -208,7 +208,7 @@ class Refill:
                 (each for each, report in reports.items() if search.master.is_successor(report)), None
             )
             return reports, [_name(address) for address in listed if address not in reports]
-        nodes = {(node.ip, node.port): node.node_id for node in server.cluster.myself.replicas}
+        nodes = {(node.ip, node.port): node.node_id for node in server.cluster.expected_replicas()}
         members = [(member.host, member.port) for member in map(parse_member, server.settings.cluster_members)]
         others = [each for each in listed + members if each not in nodes]  # The replicas may have new addresses.
 
@@ -219,7 +219,12 @@ class Refill:
         reports = {each: report for each, report in answers.items() if each in nodes}
         moved = missing(reports)
         reports |= {each: report for each, report in answers.items() if report.node_id in moved}
-        return reports, sorted(missing(reports))
+        absent, predecessor_id = sorted(missing(reports)), server.cluster.predecessor_id
+        for each, report in list(reports.items()):
+            is_my_replica = not report.is_master and report.master_id == search.master.node_id
+            if predecessor_id and predecessor_id in (nodes.get(each), report.node_id) and not is_my_replica:
+                del reports[each]  # It has not heard of the promotion. A wait would let it accept writes that are lost.
+        return reports, absent
 
     async def _ask_all(
         self,
