@@ -185,7 +185,7 @@ def _should_master_resume(ctx: Context, master: Master, replica: Replica) -> boo
     A hands over to B, and B restarts from an old snapshot, with the configuration file that makes it A's replica.
     """
     is_ahead = compare(master.history, replica.history) is Order.AHEAD
-    return is_ahead and _answers(ctx, master) and _may_resume(ctx, master)
+    return is_ahead and _answers(ctx, master) and _follows_itself(ctx, master)
 
 
 def _may_resume(ctx: Context, master: Master) -> bool:

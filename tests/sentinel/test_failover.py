@@ -447,7 +447,7 @@ def test_replica_does_not_replace_a_running_master_that_follows_it_and_is_ahead(
         ({"b.history": history(("old", 900))}, ["1: SLAVEOF NO ONE"]),
         ({"b.is_without_data": True}, ["1: SLAVEOF NO ONE"]),
         ({"b.priority": 0}, ["1: SLAVEOF NO ONE"]),
-        ({"c.priority": 100}, ["3: SLAVEOF NO ONE"]),
+        ({"c.priority": 100}, []),  # C has even less than the master.
     ],
     ids=rows,
 )
