@@ -35,7 +35,9 @@ def compare_sides(context: Context, source: Servers | Backup, target: Servers | 
     replication = _Replication(context, source, target)
     # By a clock that is ahead, missing keys would pass as expired.
     lead_ms = min((node.clock.least_ms for side in (source, target) for node in side.surveys if node.clock), default=0)
-    pair = Pair(source, target, lambda: unix_ms() + lead_ms, replication.catch_up, replication.exists)
+    pair = Pair(
+        source, target, lambda: unix_ms() + lead_ms, replication.catch_up, replication.exists, replication.master
+    )
     first, second = (target, source) if isinstance(target, Backup) else (source, target)
     assert isinstance(second, Servers)
     suspects = Suspects()
@@ -55,7 +57,7 @@ def compare_sides(context: Context, source: Servers | Backup, target: Servers | 
             bar.show(done := done + len(keys))
             if suspects.has_overflowed:
                 break
-    findings = list(suspects.examine(context, pair))
+    findings = suspects.examine(context, pair)
     return Outcome(key_count, findings, _libraries(context, pair), suspects.has_overflowed, replication.lagging)
 
 
@@ -117,6 +119,8 @@ class _Replication:
             and infos[0].get("master_replid") == infos[1].get("master_replid")
             and any(info["role"] != "master" for info in infos)
         )
+        masters = (side for side in self._sides if self.exists and side.surveys[0].info["role"] == "master")
+        self.master = next(masters, None)
         self.lagging: list[str] = []
 
     def catch_up(self) -> None:

@@ -8,13 +8,13 @@ behind. One look finds 7 on A and 6 on B, and the next 8 on A and 7 on B. Both h
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.comparing.sides import Side, State, read_both
+from cluster.admin.comparing.sides import Side, State, States, read_both
 from cluster.admin.loading.equality import Mismatch, is_same_deadline, value_mismatch
 from cluster.admin.loading.key_loader import BATCH_KEYS, bounded
 from cluster.admin.loading.payloads import FOOTER_BYTES, Entry, entry_of, has_expired
@@ -22,7 +22,9 @@ from cluster.admin.nodes.clocks import TOLERANCE_MS
 
 SUSPECTS_MAX: Final = 100_000
 LOOKS_MIN: Final = 4
-WATCH_MS: Final = 4000
+WATCH_MS_MIN: Final = 4000
+WATCH_MS_MAX: Final = 15_000
+"""How long a suspect that keeps changing is watched."""
 STILL_MS: Final = 2000
 _PAUSE_MS_MIN, _PAUSE_MS_MAX = 10, 1000
 _PAUSE_PER_LOOK: Final = 3
@@ -82,6 +84,9 @@ class Suspect:
         self.mismatch = mismatch_of(source, target, now_ms, is_replicated=is_replicated)
         return self.mismatch is None
 
+    def is_still(self, look_ms: int) -> bool:
+        return look_ms - self.changed_ms >= STILL_MS
+
 
 class Pair(NamedTuple):
     """The two sides of a comparison."""
@@ -93,6 +98,17 @@ class Pair(NamedTuple):
     catch_up: Callable[[], None]
     """Waits until a side that replicates the other has all of its earlier writes."""
     is_replicated: bool
+    master: Side | None = None
+    """The side that the other one replicates."""
+
+    def read(self, database: int, keys: Sequence[bytes]) -> tuple[States, States]:
+        """Read both sides. A replica comes after its master, so that the last write has had time to reach it."""
+        if self.master is None:
+            return read_both(self.source, self.target, database, keys)
+        ahead = self.master.read(database, keys)
+        if self.master is self.source:
+            return ahead, self.target.read(database, keys)
+        return self.source.read(database, keys), ahead
 
 
 class Suspects:
@@ -111,25 +127,31 @@ class Suspects:
         self.has_overflowed |= len(new) > room
         known.update((key, Suspect()) for key in new[:room])
 
-    def examine(self, context: Context, pair: Pair) -> Iterator[Finding]:
-        """Watch the keys for a few seconds, and yield those on which the sides have never agreed."""
-        began_ms = look_ms = looks = 0
+    def examine(self, context: Context, pair: Pair) -> list[Finding]:
+        """Watch the keys for up to ``WATCH_MS_MAX``, and return those on which the sides have never agreed."""
+        findings: list[Finding] = []
+        began_ms = looks = 0
         while len(self):
             pair.catch_up()
             look_ms = context.now_ms()
             began_ms = began_ms if looks else look_ms
             self._look(pair, look_ms)
             looks += 1
-            if not len(self) or (looks >= LOOKS_MIN and look_ms - began_ms >= WATCH_MS):
-                break
-            pause_ms = _PAUSE_PER_LOOK * (context.now_ms() - look_ms)
-            context.sleep_s(min(max(pause_ms, _PAUSE_MS_MIN), _PAUSE_MS_MAX) / 1000)
-        for database, known in sorted(self._keys.items()):
-            for key in sorted(known):
+            if looks >= LOOKS_MIN and look_ms - began_ms >= WATCH_MS_MIN:
+                findings += self._conclude(look_ms, is_last=look_ms - began_ms >= WATCH_MS_MAX)
+            if len(self):
+                pause_ms = _PAUSE_PER_LOOK * (context.now_ms() - look_ms)
+                context.sleep_s(min(max(pause_ms, _PAUSE_MS_MIN), _PAUSE_MS_MAX) / 1000)
+        return sorted(findings, key=lambda finding: (finding.database, finding.key))
+
+    def _conclude(self, look_ms: int, *, is_last: bool) -> Iterator[Finding]:
+        """Stop watching the keys that stand still, or all keys after the last look."""
+        for database, known in self._keys.items():
+            for key in [key for key, suspect in known.items() if is_last or suspect.is_still(look_ms)]:
                 suspect = known.pop(key)
                 assert suspect.mismatch is not None
-                is_still = look_ms - suspect.changed_ms >= STILL_MS
-                yield Finding(database, key, suspect.mismatch, is_still and suspect.mismatch is not Mismatch.OPAQUE)
+                is_decided = suspect.is_still(look_ms) and suspect.mismatch is not Mismatch.OPAQUE
+                yield Finding(database, key, suspect.mismatch, is_decided)
 
     def _look(self, pair: Pair, look_ms: int) -> None:
         for database, known in self._keys.items():
@@ -137,7 +159,7 @@ class Suspects:
             for keys in (names[start : start + BATCH_KEYS] for start in range(0, len(names), BATCH_KEYS)):
                 sizes = map(max, pair.source.sizes(database, keys), pair.target.sizes(database, keys))
                 for batch in bounded(keys, sizes):
-                    (source, target), now_ms = read_both(pair.source, pair.target, database, batch), pair.now_ms()
+                    (source, target), now_ms = pair.read(database, batch), pair.now_ms()
                     for key in batch:
                         if known[key].agrees(
                             source[key], target[key], look_ms, now_ms, is_replicated=pair.is_replicated

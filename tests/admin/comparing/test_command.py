@@ -20,7 +20,8 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(autouse=True)
 def short_watch(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(suspects, "WATCH_MS", 20)
+    monkeypatch.setattr(suspects, "WATCH_MS_MIN", 20)
+    monkeypatch.setattr(suspects, "WATCH_MS_MAX", 200)
     monkeypatch.setattr(suspects, "STILL_MS", 10)
     monkeypatch.setattr(scan, "_LIBRARY_PAUSE_S", 0)
 
@@ -178,6 +179,8 @@ def test_replicas_are_compared_with_their_master_after_they_have_caught_up(monke
 
         replica.call("SET", "b", 3)
         assert differences(master, "--replicas") == {("b", "value")}
+        replica.call("DEL", "a")
+        assert differences(replica, master) == {("a", "extra"), ("b", "value")}
 
         monkeypatch.setattr(scan, "CATCH_UP_MS", 50)
         master.call("ACL", "SETUSER", "default", "-psync", "-sync")

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import itertools
+from collections.abc import Callable, Iterator
 
 import attrs
 import pytest
@@ -26,13 +27,30 @@ def text(value: object, expire_ms: int = -1) -> State:
 class ScriptedSide:
     state_at: Callable[[int], State]
     now_ms: Callable[[], int]
+    others: dict[bytes, Callable[[int], State]] = attrs.field(factory=dict)
 
     def read(self, _database, keys, meanwhile=None):
         if meanwhile is not None:
             meanwhile()
-        return dict.fromkeys(keys, self.state_at(self.now_ms()))
+        return {key: self.others.get(key, self.state_at)(self.now_ms()) for key in keys}
 
     def sizes(self, _database, keys):
+        return [1] * len(keys)
+
+
+@attrs.define
+class TrailingSide:
+    """A master or replica whose counter grows with each round trip."""
+
+    ticks: Iterator[int]
+    behind: int
+
+    def read(self, _database, keys, meanwhile=None):
+        assert meanwhile is None, "Read at the same time, the sides would never agree."
+        return dict.fromkeys(keys, text(next(self.ticks) - self.behind))
+
+    def sizes(self, _database, keys):
+        next(self.ticks)
         return [1] * len(keys)
 
 
@@ -57,6 +75,34 @@ def test_suspect_is_equal_if_a_write_arrives_late() -> None:
 
 def test_counter_whose_copy_is_always_one_look_behind_is_equal() -> None:
     assert verdicts(text, lambda ms: text(ms - 10)) == verdicts(lambda ms: text(ms - 10), text) == []
+
+
+@pytest.mark.parametrize("order", [1, -1], ids=["master as source", "master as target"])
+def test_hot_counter_is_equal_if_its_replica_is_one_round_trip_behind(order: int) -> None:
+    context, ticks = person_at(ModelCluster()).context, itertools.count()
+    master, replica = TrailingSide(ticks, behind=0), TrailingSide(ticks, behind=1)
+    source, target = (master, replica)[::order]
+    keys = Suspects()
+    keys.add(0, [b"k"])
+
+    assert keys.examine(context, Pair(source, target, lambda: NOW_MS, lambda: None, True, master)) == []
+
+
+def test_suspect_that_keeps_changing_is_watched_longer() -> None:
+    assert verdicts(text, lambda ms: text(ms) if ms > 14_000 else ABSENT) == []
+    assert verdicts(lambda ms: text(min(ms, 9000)), lambda _: ABSENT) == [(Mismatch.MISSING, True)]
+
+
+def test_hot_key_does_not_prolong_the_watch_of_a_missing_key_until_that_expires() -> None:
+    context = person_at(ModelCluster()).context
+    source, target = ScriptedSide(text, context.now_ms), ScriptedSide(lambda _: ABSENT, context.now_ms)
+    source.others[b"still"] = lambda ms: text(1) if ms < 9000 else ABSENT
+    keys = Suspects()
+    keys.add(0, [b"still", b"hot"])
+
+    findings = keys.examine(context, Pair(source, target, lambda: NOW_MS, lambda: None, False))
+
+    assert [(finding.key, finding.is_decided) for finding in findings] == [(b"hot", False), (b"still", True)]
 
 
 def test_suspect_that_keeps_changing_and_never_agrees_is_undecided() -> None:
