@@ -226,11 +226,13 @@ class Case(NamedTuple):
     @property
     def winner(self) -> str:
         """The value that the rules choose."""
-        is_deliberate = self.loaded != self.left or "NOSAVE" in self.stop
+        is_declared = CHANGES[self.change].is_declared
+        is_deliberate = is_declared or self.loaded != self.left or "NOSAVE" in self.stop
         if self.loaded == "empty":
             return self.of_replica
         is_replaced = self.start == "late" or self.behavior == "hashslot"
-        if CHANGES[self.change].is_declared or (is_deliberate and not is_replaced):
+        regains_role = is_declared and self.mode == "cluster"  # Sentinels do not give it back.
+        if regains_role or (is_deliberate and not is_replaced):
             return self.loaded
         return "new" if self.of_replica == "new" else self.loaded
 
