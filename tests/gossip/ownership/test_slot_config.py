@@ -149,6 +149,18 @@ def test_stale_ping_that_lacks_a_slot_does_not_let_a_master_with_an_older_epoch_
     assert owners(bench, 5) == [a]
 
 
+def test_claim_with_a_smaller_epoch_on_the_same_link_frees_no_slot_for_another_master() -> None:
+    """The link has carried the greater epoch, so the message is not dropped as overtaken."""
+    bench = EngineHarness(slots=[1], epoch=9)
+    a, b = bench.peer("a", slots=[5, 6], epoch=3), bench.peer("b", epoch=1)
+    bench.hear(a, MessageType.PING)
+
+    bench.hear(a, MessageType.PING, slots=[6], config_epoch=2)
+    bench.hear(b, MessageType.PING, slots=[5])
+
+    assert owners(bench, 5) == [a]
+
+
 def test_change_to_replica_with_a_smaller_config_epoch_is_accepted_after_the_old_link_has_closed() -> None:
     """Its own greater epoch came over a link that has broken since. So its messages look overtaken on both links."""
     bench = EngineHarness(slots=[1], epoch=3)
