@@ -13,12 +13,14 @@ PADDING = "x" * 300
 """Makes a pipeline longer than the input of a short request."""
 
 
-class Node:
+class Node(trio.abc.Instrument):
     """A server on which ``ECHO "name milliseconds padding"`` takes that long."""
 
     def __init__(self, bench, still_time, monkeypatch):
         self.bench, self._time = bench, still_time
         self.done = []
+        self.done_at_yields = set()
+        """The length of ``done`` whenever a task has yielded. A polling task would depend on trio's random order."""
         self.after = {}
         """The functions that are called after the commands of these names."""
         command = bench.server.commands.find(b"echo")
@@ -31,6 +33,9 @@ class Node:
         self.done.append(name)
         self.after.get(name, lambda: None)()
         return b"+%b\r\n" % name.encode()
+
+    def after_task_step(self, _task):
+        self.done_at_yields.add(len(self.done))
 
     def batch(self, name, milliseconds):
         client = self.bench.connect()
@@ -47,7 +52,7 @@ class Node:
                         break
                 nursery.cancel_scope.cancel()
 
-        trio.run(main)
+        trio.run(main, instruments=[self])
         assert is_done()
 
 
@@ -99,7 +104,7 @@ def test_short_request_behind_a_pipeline_of_its_own_connection_keeps_its_place(n
     ("has_forked", "stall_ms", "goes_first"), [(True, 10, True), (False, 10, False), (True, 60, False)]
 )
 def test_request_that_waits_for_a_short_fork_runs_before_the_other_tasks(node, has_forked, stall_ms, goes_first):
-    waiting, seen_by_task = node.bench.connect(), set()
+    waiting = node.bench.connect()
 
     def stall():
         waiting.say(encode("ECHO", "waiting 0"))
@@ -109,9 +114,9 @@ def test_request_that_waits_for_a_short_fork_runs_before_the_other_tasks(node, h
     node.after["stall"] = stall
     node.bench.connect().say(encode("ECHO", f"stall {stall_ms}"))
 
-    node.run(lambda: seen_by_task.add(len(node.done)) or "waiting" in node.done)
+    node.run(lambda: "waiting" in node.done)
 
-    assert (1 not in seen_by_task) == goes_first
+    assert (1 not in node.done_at_yields) == goes_first
 
 
 def test_credit_of_short_requests_returns_soon_after_one_very_slow_command():
