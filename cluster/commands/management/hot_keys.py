@@ -16,7 +16,6 @@ from cluster.commands.management.help_texts import help_of
 from cluster.commands.management.top_keys import NAME_BYTES_MAX, TopKeys, is_truncated
 from cluster.slots.hashing import SLOT_COUNT
 from cluster.slots.ranges import bitmap_to_slots, compress
-from cluster.store.acl.key_names import may_read
 from cluster.store.acl.selectors import READ
 from cluster.store.sessions.arguments import parse_bounded
 from cluster.store.sessions.metadata import Metadata, option
@@ -197,11 +196,12 @@ def _hottest(client: Session, keys: TopKeys, count: int) -> list[tuple[bytes, in
 def _may_see(client: Session, name: bytes) -> bool:
     """Return whether the user may read the key. For a truncated name, that must hold however the key ends.
 
-    The key's database does not matter, because no compatibility mode has both HOTKEYS and ACL rules for databases.
+    The tracking does not record a key's database, so a selector that is limited to some databases does not count.
     """
+    selectors = [each for each in client.user.selectors if each.databases is None]
     if is_truncated(name):
-        return any(each.all_keys or each.allows_prefix(name[:NAME_BYTES_MAX], READ) for each in client.user.selectors)
-    return may_read(client.user, client.db.index, name)
+        return any(each.all_keys or each.allows_prefix(name[:NAME_BYTES_MAX], READ) for each in selectors)
+    return any(each.all_keys or each.allows_key(name, READ) for each in selectors)
 
 
 @command("hotkeys|help", metadata=_metadata(2, "Describe the subcommands", "loading stale", (), since="8.6.1"))

@@ -41,7 +41,6 @@ class CatalogCommand:
     """The bit of the command and those of its subcommands: a rule for the command sets or clears all of them."""
     subcommands: tuple[CatalogCommand, ...]
     is_subcommand: bool
-    has_keys: bool
     needs_no_permission: bool
     """True for commands that every user may run (NO_AUTH in Redis): AUTH, HELLO, QUIT and RESET."""
 
@@ -117,7 +116,6 @@ class Catalog:
                 reach=next_bit | sum(each.bit for each in subcommands),
                 subcommands=subcommands,
                 is_subcommand=is_subcommand,
-                has_keys=any("not_key" not in spec["flags"] for spec in record[8]),
                 needs_no_permission="no_auth" in record[2],
             )
             next_bit <<= 1

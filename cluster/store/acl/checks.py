@@ -188,7 +188,7 @@ class Checker:
     def _refusal(self, selector: Selector, row: Command, argv: list[bytes], selected: int) -> tuple[Reason, int] | None:
         """Return why one selector refuses a request and the position of the argument concerned, or None."""
         if selector.databases is not None and row.acl_names:
-            has_keys = selector.catalog.by_name[row.name].has_keys
+            has_keys = row.has_keys and not row.is_shard_pubsub
             for index, position in used_databases(
                 row.name, row.acl_categories, argv, has_keys=has_keys, selected=selected, count=self._database_count
             ):

@@ -105,6 +105,19 @@ def test_a_user_sees_only_readable_keys(client: HarnessClient) -> None:
         assert client.ask("HOTKEYS", subcommand).startswith(b"-NOPERM")
 
 
+@pytest.mark.parametrize("bench_settings", [{"compatible_with": "valkey-9.1"}])
+def test_hotkeys_shows_no_name_from_a_forbidden_database(client: HarnessClient) -> None:
+    client.ask(*START)
+    client.ask("SELECT", 1)
+    for key in (b"secret", b"secret" + b"x" * NAME_BYTES_MAX, b"public:1"):
+        client.ask("GET", key)
+    client.ask("SELECT", 0)
+    client.ask("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", "db=0", "(+get %R~public:* alldbs)")
+    client.ask("AUTH", "u", "p")
+
+    assert list(net_bytes(client)) == [b"public:1"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("length", "count"), [(8, 3 * KEYS_MAX), (2 * NAME_BYTES_MAX, 300)])
 def test_memory_is_bounded_and_the_hot_key_stays_exact(length: int, count: int) -> None:

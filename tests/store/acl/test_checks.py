@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.base.compat.table import COMPAT_MODES, REDIS_7_0
+from cluster.base.compat.table import COMPAT_MODES, REDIS_7_0, VALKEY_9_1
 from cluster.base.settings import Settings
 from cluster.store.acl.access import AccessControl
 from cluster.store.acl.checks import Denial, Reason
@@ -146,6 +146,16 @@ def test_a_later_rule_applies_to_a_request_that_was_allowed() -> None:
             acl.apply(user, rule)
         found = acl.check(user, ROWS[request.split()[0].lower()], request.encode().split())
         assert (found and found.reason) == reason, rules
+
+
+def test_a_database_rule_judges_every_command_even_if_acl_rules_cannot_name_it() -> None:
+    acl = AccessControl(Settings(compatible_with=VALKEY_9_1), read_records, key_positions_or_none)
+    user = acl.with_rules(b"someone", [b"+@all", b"&*", b"~*", b"db=0"])
+
+    refused = {row.name for row in load_command_table(VALKEY_9_1).all_rows() if acl.check(user, row, [b"0"] * 5, 1)}
+
+    assert refused >= {b"get", b"eval", b"scan", b"clusterscan", b"json.get"}
+    assert refused.isdisjoint({b"hotkeys|get", b"ping", b"spublish", b"ssubscribe", b"sunsubscribe"})
 
 
 @pytest.mark.slow
