@@ -183,9 +183,9 @@ class FaultInjection(Topology):
     def restart(self, node: AnyServer | None = None) -> Server:
         """Start a server again. If it is still running, this method first shuts it down, so that it saves its data.
 
-        The method waits until the server has its proper role and data. A master that was replaced meanwhile must have
-        become a replica. A replica must have synced, unless its master cannot send the data. The method raises
-        TimeoutError if this takes over a minute.
+        The method waits until the server has its proper role and data. If the server was a master and a replica has
+        taken over, the method waits until the server is a replica. For a replica, it waits for the sync, unless the
+        master cannot send the data. It raises TimeoutError if the wait takes over a minute.
 
         The restart ends the faults of this server, but not a network partition. During a partition, the method waits
         only until the server has started.

@@ -248,7 +248,7 @@ def sync_obstacles(reports: Sequence[Diagnostics]) -> Iterator[Finding]:
         if obstacle := report.text("refill_obstacle"):
             yield Finding(
                 Severity.WARNING,
-                f"after a restart, {node.address} could not take the data of its replicas: {obstacle}",
+                f"after a restart, {node.address} would be unable to take the data of its replicas: {obstacle}",
                 "allow it +replicaof"
                 if "REPLICAOF" in obstacle
                 else "set masterauth, and masteruser if needed, on all nodes",

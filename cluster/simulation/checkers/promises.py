@@ -122,9 +122,9 @@ WAIVERS: Final = {
     ),
     "restore": Waiver(
         Promise.BEST_COPY,
-        "If an operator has restored a master's files, or stopped it with `SHUTDOWN NOSAVE`, the master serves its "
-        "files even if a replica has newer data. If a replica has taken over in the meantime, the files win only if "
-        "the operator declares a restore.",
+        "If an operator has restored a master's files, or stopped it with `SHUTDOWN NOSAVE`, the master may serve "
+        "its files even if a replica has newer data. If a replica has taken over in the meantime, the files win only "
+        "if the operator declares a restore.",
         lambda case: case.node in case.checker.operator_acts.restored,
     ),
     "like Redis": Waiver(
