@@ -11,7 +11,8 @@ from typing import Final, NamedTuple
 from cluster.admin.address import Address, is_url, parse_address, parse_url
 from cluster.admin.cli_context import Context
 from cluster.admin.comparing.lookups import NoTouchLinks
-from cluster.admin.comparing.scan import CATCH_UP_MS, Outcome, compare_sides
+from cluster.admin.comparing.pairs import CATCH_UP_MS
+from cluster.admin.comparing.scan import Outcome, compare_sides
 from cluster.admin.comparing.sides import Backup, Node, Servers
 from cluster.admin.comparing.suspects import SUSPECTS_MAX
 from cluster.admin.connection import Credentials

@@ -81,9 +81,9 @@ def _by_master(router: KeyRouter, keys: Sequence[bytes]) -> Mapping[Address | No
     return groups
 
 
-def send(link: Link, verbs: Sequence[Command], keys: Sequence[bytes]) -> None:
+def send(link: Link, verbs: Sequence[Command], keys: Sequence[bytes], frame: Command = ()) -> None:
     assert isinstance(link, Connection)
-    link.send_for_keys(verbs, keys)
+    link.send_for_keys(verbs, keys, frame)
 
 
 def receive(link: Link, verb_count: int, keys: Sequence[bytes], timeout_s: float) -> tuple[Replies, list[ErrorReply]]:

@@ -9,15 +9,12 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from cluster.admin.cli_context import Context
-from cluster.admin.comparing.sides import Backup, Servers, States, read_both
-from cluster.admin.comparing.suspects import Finding, Pair, Suspects, mismatch_of
-from cluster.admin.connection import read_info
+from cluster.admin.comparing.pairs import Look, Pair, pair_of
+from cluster.admin.comparing.sides import Backup, Servers
+from cluster.admin.comparing.suspects import Finding, Suspects
 from cluster.admin.loading.equality import Mismatch, is_same_payload
 from cluster.admin.loading.key_loader import bounded
-from cluster.base.clock import unix_ms
 
-CATCH_UP_MS: Final = 30_000
-_POLL_MS: Final = 2
 _LIBRARY_PAUSE_S: Final = 1
 
 
@@ -32,24 +29,19 @@ class Outcome(NamedTuple):
 
 def compare_sides(context: Context, source: Servers | Backup, target: Servers | Backup) -> Outcome:
     """Compare two sides, of which at most one is a backup."""
-    replication = _Replication(context, source, target)
-    # By a clock that is ahead, missing keys would pass as expired.
-    lead_ms = min((node.clock.least_ms for side in (source, target) for node in side.surveys if node.clock), default=0)
-    pair = Pair(
-        source, target, lambda: unix_ms() + lead_ms, replication.catch_up, replication.exists, replication.master
-    )
+    pair = pair_of(context, source, target)
     first, second = (target, source) if isinstance(target, Backup) else (source, target)
     assert isinstance(second, Servers)
     suspects = Suspects()
     pair.catch_up()
     with context.console.progress("Comparing", first.key_count + second.key_count) as bar:
         key_count = done = 0
-        for database, ones, others in _both_states(first, second):
-            keys = _disagreeing(ones, others, pair)
+        for database, look in _looks(first, pair):
+            keys = _disagreeing(look, pair)
             suspects.add(database, keys)
             if isinstance(first, Backup):
-                first.keep(database, ((key, ones[key]) for key in keys))
-            bar.show(done := (key_count := key_count + len(ones)))
+                first.keep(database, ((key, look.source[key]) for key in keys))
+            bar.show(done := (key_count := key_count + len(look.source)))
             if suspects.has_overflowed:
                 break
         for database, keys in () if suspects.has_overflowed else second.names():
@@ -58,28 +50,29 @@ def compare_sides(context: Context, source: Servers | Backup, target: Servers | 
             if suspects.has_overflowed:
                 break
     findings = suspects.examine(context, pair)
-    return Outcome(key_count, findings, _libraries(context, pair), suspects.has_overflowed, replication.lagging)
+    return Outcome(key_count, findings, _libraries(context, pair), suspects.has_overflowed, pair.lagging)
 
 
-def _both_states(first: Servers | Backup, second: Servers) -> Iterator[tuple[int, States, States]]:
-    """Yield the keys of ``first`` in batches of limited size: the database, and their states on both sides."""
+def _looks(first: Servers | Backup, pair: Pair) -> Iterator[tuple[int, Look]]:
+    """Yield the keys of ``first`` in batches of limited size, each with its database. ``first`` counts as source."""
     if isinstance(first, Backup):
+        second = pair.source if first is pair.target else pair.target
         for database, states in first.states():
-            yield database, states, second.read(database, list(states))
+            yield database, Look(states, second.read(database, list(states)))
         return
     for database, keys in first.names():
         for batch in bounded(keys, first.sizes(database, keys)):
-            yield database, *read_both(first, second, database, batch)
+            yield database, pair.read(database, batch)
 
 
-def _disagreeing(ones: States, others: States, pair: Pair) -> list[bytes]:
-    """Return the keys whose states differ. Most have equal bytes, and need no decoding."""
-    keys, now_ms = [], pair.now_ms()
-    for key, one in ones.items():
+def _disagreeing(look: Look, pair: Pair) -> list[bytes]:
+    """Return the keys that are not known to be equal. Most have equal bytes, and need no decoding."""
+    keys, others, now_ms = list(look.changing), look.target, pair.now_ms()
+    for key, one in look.source.items():
         other = others[key]
         if one == other or (one[1] == other[1] and one[0] and other[0] and is_same_payload(one[0], other[0])):
             continue
-        if mismatch_of(one, other, now_ms, is_replicated=pair.is_replicated):
+        if key not in look.changing and pair.mismatch(one, other, now_ms):
             keys.append(key)
     return keys
 
@@ -102,35 +95,3 @@ def _libraries(context: Context, pair: Pair) -> dict[str, Mismatch]:
         return first
     context.sleep_s(_LIBRARY_PAUSE_S)
     return {name: mismatch for name, mismatch in look().items() if name in first}
-
-
-class _Replication:
-    """The link between two sides that are a master and its replica, or two replicas of one master.
-
-    A key can stand still on both while its last write is still on its way, so each look waits for the earlier writes.
-    """
-
-    def __init__(self, context: Context, *sides: Servers | Backup) -> None:
-        self._context = context
-        self._sides = [side for side in sides if isinstance(side, Servers)]
-        infos = [node.info for side in self._sides for node in side.surveys]
-        self.exists = (
-            len(self._sides) == len(infos) == 2
-            and infos[0].get("master_replid") == infos[1].get("master_replid")
-            and any(info["role"] != "master" for info in infos)
-        )
-        masters = (side for side in self._sides if self.exists and side.surveys[0].info["role"] == "master")
-        self.master = next(masters, None)
-        self.lagging: list[str] = []
-
-    def catch_up(self) -> None:
-        if self.exists and not self.lagging:
-            offsets = {side: _offset(side) for side in self._sides}
-            behind, wanted = min(offsets, key=offsets.__getitem__), max(offsets.values())
-            if not self._context.wait_until(lambda: _offset(behind) >= wanted, CATCH_UP_MS, _POLL_MS):
-                self.lagging.append(behind.name)
-
-
-def _offset(side: Servers) -> int:
-    info = read_info(side.router.link(side.surveys[0].address), "replication")
-    return int(info.get("slave_repl_offset") or info.get("master_repl_offset", "0"))

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Final, Protocol, TypeAlias, cast
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias, cast
 
 from cluster.admin.address import Address
 from cluster.admin.comparing.lookups import Replies, look_up, receive, send
-from cluster.admin.connection import call, exchange
+from cluster.admin.comparing.states import ABSENT, State, States
+from cluster.admin.connection import Link, call, exchange, info_fields, read_info
 from cluster.admin.errors import Refused, ReplyError
 from cluster.admin.loading.key_loader import GUESSED_BYTES, bounded
 from cluster.admin.loading.key_names import KeyNames
@@ -23,16 +24,13 @@ from cluster.admin.nodes.versions import release
 from cluster.base.clock import unix_ms
 from cluster.slots.hashing import key_slot
 
-State: TypeAlias = tuple[bytes | None, int]
-"""The replies to DUMP and PEXPIRETIME."""
-States: TypeAlias = dict[bytes, State]
 Libraries: TypeAlias = dict[str, set[str | None]]
 """The versions of each library's code. None stands for a master that lacks the library."""
-ABSENT: Final[State] = None, -2
 _READ: Final = ((b"DUMP",), (b"PEXPIRETIME",))
 _READ_BEFORE_7: Final = ((b"DUMP",), (b"PTTL",))
 _EXISTS: Final = ((b"EXISTS",),)
 _SIZE: Final = ((b"MEMORY", b"USAGE"),)
+_OFFSET: Final = b"INFO", b"replication"
 _NO_DATABASE: Final = ("ERR DB index is out of range", "ERR SELECT is not allowed")
 
 
@@ -45,6 +43,9 @@ class Side(Protocol):
     def read(self, database: int, keys: Sequence[bytes], meanwhile: Work | None = None) -> States:
         """Return the state of each key. ``meanwhile`` is called once, so that two sides are read at the same time."""
 
+    def has_new_writes(self) -> bool:
+        """Return whether a key may have been written since the last call, or else since the side was opened."""
+
     def sizes(self, database: int, keys: Sequence[bytes]) -> list[int]:
         """Return about the number of bytes that reading each key takes."""
 
@@ -55,8 +56,19 @@ class Side(Protocol):
         """Return the function libraries."""
 
 
+class Reading(NamedTuple):
+    """The states of some keys on one node, and its replication offsets just before and after it has read them."""
+
+    states: States
+    first_offset: int
+    last_offset: int
+
+    def is_at_offset_of(self, other: Reading) -> bool:
+        return self.first_offset == self.last_offset == other.first_offset == other.last_offset
+
+
 def read_both(one: Side, other: Side, database: int, keys: Sequence[bytes]) -> tuple[States, States]:
-    """Read two sides at the same time, so that a key which changes all the time has a chance to agree."""
+    """Read two sides at the same time."""
     others: States = {}
     return one.read(database, keys, lambda: others.update(other.read(database, keys))), others
 
@@ -73,7 +85,8 @@ class Servers:
         self.surveys: Sequence[Survey] = [survey(router.link(address, may_load=True)) for address in nodes]
         for node in self.surveys:
             require_data_server(node)
-        self._has_deadlines = all(release(node.info) >= (7, 0) for node in self.surveys)
+        self._verbs = _READ if all(release(node.info) >= (7, 0) for node in self.surveys) else _READ_BEFORE_7
+        self._write_counts = [_write_count(node.info) for node in self.surveys]
         self._only_database = only_database
         self._without_database: dict[int, set[Address]] = {0: set()}
         self._tells_sizes = True
@@ -108,10 +121,23 @@ class Servers:
                     yield database, list(dict.fromkeys(keys))
 
     def read(self, database: int, keys: Sequence[bytes], meanwhile: Work | None = None) -> States:
-        if self._has_deadlines:
-            return cast(States, self._ask(database, _READ, keys, ABSENT, meanwhile))
-        found, now_ms = self._ask(database, _READ_BEFORE_7, keys, ABSENT, meanwhile), unix_ms()
+        return self._states(self._ask(database, self._verbs, keys, ABSENT, meanwhile))
+
+    def _states(self, replies: Replies) -> States:
+        found, now_ms = cast(States, replies), unix_ms()
+        if self._verbs is _READ:
+            return found
         return {key: (payload, left if left < 0 else now_ms + left) for key, (payload, left) in found.items()}
+
+    def has_new_writes(self) -> bool:
+        read, known = self.router.context.read_with_retries, self._write_counts
+        self._write_counts = [read(_read_write_count, self.router.link(node.address)) for node in self.surveys]
+        return self._write_counts != known
+
+    def only_node(self) -> Node:
+        """Return the one node of a side that has no other."""
+        (node,) = self.surveys
+        return self if isinstance(self, Node) else Node(self.router, node.address, self._only_database)
 
     def sizes(self, database: int, keys: Sequence[bytes]) -> list[int]:
         if self._tells_sizes:
@@ -157,18 +183,52 @@ class Node(Servers):
     def __init__(self, router: KeyRouter, address: Address, only_database: int | None) -> None:
         super().__init__(router, [address], only_database)
         self.name, self._address = str(address), address
-        if router.is_cluster and self.surveys[0].info["role"] != "master":
+        self.is_master = self.surveys[0].info["role"] == "master"
+        if router.is_cluster and not self.is_master:
             call(router.link(address), "READONLY")
+
+    def offset(self) -> int:
+        return _offset(read_info(self.router.link(self._address), "replication"))
+
+    def read_with_offsets(self, database: int, keys: Sequence[bytes]) -> Reading:
+        if self._without(index := self._index(database)):
+            return Reading(dict.fromkeys(keys, ABSENT), offset := self.offset(), offset)
+        send(link := self.router.link(self._address, index), self._verbs, keys, _OFFSET)
+        first, found, last = self._next_offset(link), self._receive(link, self._verbs, keys), self._next_offset(link)
+        return Reading(
+            self._states(found if len(found) == len(keys) else dict.fromkeys(keys, ABSENT) | found), first, last
+        )
+
+    def _next_offset(self, link: Link) -> int:
+        if not isinstance(reply := link.receive(self.router.timeout_s), bytes):
+            raise ReplyError(self._address, str(reply))
+        return _offset(info_fields(text_of(reply)))
 
     def _look_up(self, index: int, verbs: Sequence[Command], keys: Sequence[bytes], meanwhile: Work | None) -> Replies:
         send(link := self.router.link(self._address, index), verbs, keys)
         if meanwhile is not None:
             meanwhile()
+        return self._receive(link, verbs, keys)
+
+    def _receive(self, link: Link, verbs: Sequence[Command], keys: Sequence[bytes]) -> Replies:
         found, errors = receive(link, len(verbs), keys, self.router.timeout_s)
         for text in map(str, errors):
             if not text.startswith(("MOVED ", "ASK ")):
                 raise ReplyError(self._address, text)
         return found
+
+
+def _offset(info: Mapping[str, str]) -> int:
+    return int(info.get("slave_repl_offset") or info.get("master_repl_offset", "0"))
+
+
+def _read_write_count(link: Link) -> object:
+    return _write_count(read_info(link, "persistence"))
+
+
+def _write_count(info: Mapping[str, str]) -> object:
+    """Return a value that changes with each write. If the server hides its count, the value equals no other."""
+    return info.get("rdb_changes_since_last_save", object()), info.get("rdb_last_save_time")
 
 
 class Backup:
@@ -216,6 +276,9 @@ class Backup:
         if meanwhile is not None:
             meanwhile()
         return {key: self._row("payload, expire_ms", database, key) or ABSENT for key in keys}
+
+    def has_new_writes(self) -> bool:
+        return False
 
     def sizes(self, database: int, keys: Sequence[bytes]) -> list[int]:
         return [sum(self._row("length(payload)", database, key) or ()) for key in keys]

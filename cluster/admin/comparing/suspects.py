@@ -1,24 +1,23 @@
 """The second look at keys that have disagreed, which tells a real difference from a write that is on its way.
 
-A key is *equal* if the sides ever agree, and *different* if they never do although both have stood still at the end.
-Otherwise it is *undecided*. For example, a client increments a counter on master A, and replica B is always one step
-behind. One look finds 7 on A and 6 on B, and the next 8 on A and 7 on B. Both have had 7, so the key is equal.
+A key is *equal* if the sides agree at one moment (pairs.py), and *different* if they never do although both have stood
+still at the end. Otherwise it is *undecided*.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.comparing.sides import Side, State, States, read_both
-from cluster.admin.loading.equality import Mismatch, is_same_deadline, value_mismatch
+from cluster.admin.comparing.pairs import Look, Pair
+from cluster.admin.comparing.states import State
+from cluster.admin.loading.equality import Mismatch
 from cluster.admin.loading.key_loader import BATCH_KEYS, bounded
-from cluster.admin.loading.payloads import FOOTER_BYTES, Entry, entry_of, has_expired
-from cluster.admin.nodes.clocks import TOLERANCE_MS
+from cluster.admin.loading.payloads import FOOTER_BYTES
 
 SUSPECTS_MAX: Final = 100_000
 LOOKS_MIN: Final = 4
@@ -40,25 +39,6 @@ class Finding(NamedTuple):
     is_decided: bool
 
 
-def mismatch_of(source: State, target: State, now_ms: int, *, is_replicated: bool = False) -> Mismatch | None:
-    """Return how two states of a key differ, or None. A key that is about to expire may be absent from either side."""
-    one, other = _entry(source), _entry(target)
-    if one is None or other is None:
-        if (present := one or other) is None or has_expired(present, now_ms + TOLERANCE_MS):
-            return None
-        return Mismatch.MISSING if one else Mismatch.EXTRA
-    if mismatch := value_mismatch(one, other, now_ms, is_replicated=is_replicated):
-        return mismatch
-    return None if is_same_deadline(one.expire_ms, other.expire_ms) else Mismatch.TTL
-
-
-def _entry(state: State) -> Entry | None:
-    payload, expire_ms = state
-    return (
-        None if payload is None or expire_ms == -2 else entry_of(0, b"", payload, None if expire_ms < 0 else expire_ms)
-    )
-
-
 def _digest(state: State) -> int:
     payload, expire_ms = state
     return 0 if payload is None else hash((payload[:-FOOTER_BYTES], expire_ms))
@@ -68,47 +48,22 @@ def _digest(state: State) -> int:
 class Suspect:
     """The last look at a key."""
 
-    source: int | None = None
-    target: int | None = None
+    digests: tuple[int, int] | None = None
     mismatch: Mismatch | None = None
     changed_ms: int = 0
 
-    def agrees(self, source: State, target: State, look_ms: int, now_ms: int, *, is_replicated: bool = False) -> bool:
-        """Take a look into account, and return whether the sides have agreed. ``now_ms`` is a Unix time."""
-        one, other = _digest(source), _digest(target)
-        if (one, other) == (self.source, self.target):
+    def agrees(self, key: bytes, look: Look, pair: Pair, read_ms: int) -> bool:
+        """Take into account a look that has ended at ``read_ms``, and return whether the sides agree in it."""
+        source, target = look.source[key], look.target[key]
+        digests = None if key in look.changing else (_digest(source), _digest(target))
+        if digests is not None and digests == self.digests:
             return False
-        if other in (one, self.source) or one == self.target:
-            return True
-        self.source, self.target, self.changed_ms = one, other, look_ms
-        self.mismatch = mismatch_of(source, target, now_ms, is_replicated=is_replicated)
-        return self.mismatch is None
+        self.digests, self.changed_ms = digests, read_ms
+        self.mismatch = pair.mismatch(source, target, pair.now_ms())
+        return digests is not None and self.mismatch is None
 
     def is_still(self, look_ms: int) -> bool:
         return look_ms - self.changed_ms >= STILL_MS
-
-
-class Pair(NamedTuple):
-    """The two sides of a comparison."""
-
-    source: Side
-    target: Side
-    now_ms: Callable[[], int]
-    """Returns the Unix time by the servers' clocks."""
-    catch_up: Callable[[], None]
-    """Waits until a side that replicates the other has all of its earlier writes."""
-    is_replicated: bool
-    master: Side | None = None
-    """The side that the other one replicates."""
-
-    def read(self, database: int, keys: Sequence[bytes]) -> tuple[States, States]:
-        """Read both sides. A replica comes after its master, so that the last write has had time to reach it."""
-        if self.master is None:
-            return read_both(self.source, self.target, database, keys)
-        ahead = self.master.read(database, keys)
-        if self.master is self.source:
-            return ahead, self.target.read(database, keys)
-        return self.source.read(database, keys), ahead
 
 
 class Suspects:
@@ -135,7 +90,7 @@ class Suspects:
             pair.catch_up()
             look_ms = context.now_ms()
             began_ms = began_ms if looks else look_ms
-            self._look(pair, look_ms)
+            self._look(context, pair)
             looks += 1
             if looks >= LOOKS_MIN and look_ms - began_ms >= WATCH_MS_MIN:
                 findings += self._conclude(look_ms, is_last=look_ms - began_ms >= WATCH_MS_MAX)
@@ -149,19 +104,16 @@ class Suspects:
         for database, known in self._keys.items():
             for key in [key for key, suspect in known.items() if is_last or suspect.is_still(look_ms)]:
                 suspect = known.pop(key)
-                assert suspect.mismatch is not None
                 is_decided = suspect.is_still(look_ms) and suspect.mismatch is not Mismatch.OPAQUE
-                yield Finding(database, key, suspect.mismatch, is_decided)
+                yield Finding(database, key, suspect.mismatch or Mismatch.VALUE, is_decided)
 
-    def _look(self, pair: Pair, look_ms: int) -> None:
+    def _look(self, context: Context, pair: Pair) -> None:
         for database, known in self._keys.items():
             names = list(known)
             for keys in (names[start : start + BATCH_KEYS] for start in range(0, len(names), BATCH_KEYS)):
                 sizes = map(max, pair.source.sizes(database, keys), pair.target.sizes(database, keys))
                 for batch in bounded(keys, sizes):
-                    (source, target), now_ms = pair.read(database, batch), pair.now_ms()
+                    look, read_ms = pair.read(database, batch), context.now_ms()
                     for key in batch:
-                        if known[key].agrees(
-                            source[key], target[key], look_ms, now_ms, is_replicated=pair.is_replicated
-                        ):
+                        if known[key].agrees(key, look, pair, read_ms):
                             del known[key]

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from checks.backups import repeating
 from checks.tool_faults.tool import run_cli
-from cluster.admin.comparing import scan, suspects
+from cluster.admin.comparing import pairs, scan, suspects
 from tests.support.clusters import ClusterFixture, key_slot
 from tests.support.every_type import LIBRARIES, every_type, run
 from tests.support.replication import in_sync
@@ -182,11 +183,27 @@ def test_replicas_are_compared_with_their_master_after_they_have_caught_up(monke
         replica.call("DEL", "a")
         assert differences(replica, master) == {("a", "extra"), ("b", "value")}
 
-        monkeypatch.setattr(scan, "CATCH_UP_MS", 50)
+        monkeypatch.setattr(pairs, "CATCH_UP_MS", 50)
         master.call("ACL", "SETUSER", "default", "-psync", "-sync")
         master.call("CLIENT", "KILL", "TYPE", "replica")
         master.call("SET", "b", 3)
         assert "has not caught up" in compare(master, replica)["error"]
+
+
+@pytest.mark.parametrize("error", [-1, 1])
+def test_hot_counter_is_equal_until_its_replica_is_off_by_one(error: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    with OurNode() as master, OurNode(replicaof=f"127.0.0.1 {master.port}", replica_read_only="no") as replica:
+        master.call("INCR", "hot")
+        in_sync(master, replica)
+        with master.raw() as writer, repeating(lambda: writer.call("INCR", "hot")):
+            with monkeypatch.context() as patient:
+                patient.setattr(suspects, "WATCH_MS_MAX", 15_000)
+                assert compare(master, "--replicas")["ok"]
+            replica.call("INCRBY", "hot", error)
+
+            documents = [compare(master, "--replicas") for _ in range(5)]
+
+        assert [[row["name"] for row in each["differences"] + each["undecided"]] for each in documents] == [["hot"]] * 5
 
 
 def test_replica_of_a_cluster_that_does_not_answer_is_left_out() -> None:

@@ -2,56 +2,18 @@
 
 from __future__ import annotations
 
-import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
-import attrs
 import pytest
 
 from cluster.admin.comparing import suspects
-from cluster.admin.comparing.sides import ABSENT, State
-from cluster.admin.comparing.suspects import Pair, Suspects, mismatch_of
+from cluster.admin.comparing.pairs import Pair
+from cluster.admin.comparing.states import ABSENT, State
+from cluster.admin.comparing.suspects import Suspects
 from cluster.admin.loading.equality import Mismatch
-from cluster.store.persistence.dump_payload import dump
 from tests.admin.cluster_model import ModelCluster
+from tests.admin.comparing.scripted_sides import ScriptedSide, text
 from tests.admin.fake_user import person_at
-
-NOW_MS = 1_000_000
-
-
-def text(value: object, expire_ms: int = -1) -> State:
-    return dump(str(value).encode()), expire_ms
-
-
-@attrs.define
-class ScriptedSide:
-    state_at: Callable[[int], State]
-    now_ms: Callable[[], int]
-    others: dict[bytes, Callable[[int], State]] = attrs.field(factory=dict)
-
-    def read(self, _database, keys, meanwhile=None):
-        if meanwhile is not None:
-            meanwhile()
-        return {key: self.others.get(key, self.state_at)(self.now_ms()) for key in keys}
-
-    def sizes(self, _database, keys):
-        return [1] * len(keys)
-
-
-@attrs.define
-class TrailingSide:
-    """A master or replica whose counter grows with each round trip."""
-
-    ticks: Iterator[int]
-    behind: int
-
-    def read(self, _database, keys, meanwhile=None):
-        assert meanwhile is None, "Read at the same time, the sides would never agree."
-        return dict.fromkeys(keys, text(next(self.ticks) - self.behind))
-
-    def sizes(self, _database, keys):
-        next(self.ticks)
-        return [1] * len(keys)
 
 
 def verdicts(source: Callable[[int], State], target: Callable[[int], State]) -> list[tuple[Mismatch, bool]]:
@@ -60,7 +22,7 @@ def verdicts(source: Callable[[int], State], target: Callable[[int], State]) -> 
     sides = (ScriptedSide(side, context.now_ms) for side in (source, target))
     keys = Suspects()
     keys.add(0, [b"k"])
-    findings = keys.examine(context, Pair(*sides, lambda: NOW_MS, lambda: None, False))
+    findings = keys.examine(context, Pair(*sides))
     return [(finding.mismatch, finding.is_decided) for finding in findings]
 
 
@@ -73,19 +35,26 @@ def test_suspect_is_equal_if_a_write_arrives_late() -> None:
     assert verdicts(lambda _: text(1), lambda ms: text(1) if ms > 3500 else ABSENT) == []
 
 
-def test_counter_whose_copy_is_always_one_look_behind_is_equal() -> None:
-    assert verdicts(text, lambda ms: text(ms - 10)) == verdicts(lambda ms: text(ms - 10), text) == []
+def test_counter_whose_copy_is_always_one_look_behind_is_undecided() -> None:
+    assert verdicts(text, lambda ms: text(ms - 10)) == [(Mismatch.VALUE, False)]
 
 
-@pytest.mark.parametrize("order", [1, -1], ids=["master as source", "master as target"])
-def test_hot_counter_is_equal_if_its_replica_is_one_round_trip_behind(order: int) -> None:
-    context, ticks = person_at(ModelCluster()).context, itertools.count()
-    master, replica = TrailingSide(ticks, behind=0), TrailingSide(ticks, behind=1)
-    source, target = (master, replica)[::order]
+def test_slow_look_does_not_make_a_changing_key_count_as_still(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each look takes three seconds. The key changes at the end of the fourth, just before a quick fifth look."""
+    monkeypatch.setattr(suspects, "_PAUSE_MS_MAX", 10)
+    context, values = person_at(ModelCluster()).context, iter([1, 2, 3, 4, 4, 0])
+
+    def read_late(_ms):
+        value = next(values)
+        context.sleep_s(0 if value == 4 and context.now_ms() > 10_000 else 3)
+        return text(value)
+
+    source, target = ScriptedSide(read_late, context.now_ms), ScriptedSide(lambda _: text(0), context.now_ms)
+    target.is_written = False
     keys = Suspects()
     keys.add(0, [b"k"])
 
-    assert keys.examine(context, Pair(source, target, lambda: NOW_MS, lambda: None, True, master)) == []
+    assert keys.examine(context, Pair(source, target)) == []
 
 
 def test_suspect_that_keeps_changing_is_watched_longer() -> None:
@@ -100,29 +69,13 @@ def test_hot_key_does_not_prolong_the_watch_of_a_missing_key_until_that_expires(
     keys = Suspects()
     keys.add(0, [b"still", b"hot"])
 
-    findings = keys.examine(context, Pair(source, target, lambda: NOW_MS, lambda: None, False))
+    findings = keys.examine(context, Pair(source, target))
 
     assert [(finding.key, finding.is_decided) for finding in findings] == [(b"hot", False), (b"still", True)]
 
 
 def test_suspect_that_keeps_changing_and_never_agrees_is_undecided() -> None:
     assert verdicts(text, lambda _: text("stale")) == [(Mismatch.VALUE, False)]
-
-
-@pytest.mark.parametrize(
-    ("source", "target", "expected"),
-    [
-        (text(1, NOW_MS + 9000), text(1, NOW_MS + 11_000), None),
-        (text(1, NOW_MS + 9000), text(1, NOW_MS + 11_001), Mismatch.TTL),
-        (text(1, NOW_MS + 1), text(1), Mismatch.TTL),
-        (text(1, NOW_MS + 1999), ABSENT, None),
-        (text(1, NOW_MS + 2001), ABSENT, Mismatch.MISSING),
-        (ABSENT, text(1), Mismatch.EXTRA),
-        (ABSENT, (text(1)[0], -2), None),
-    ],
-)
-def test_expiry_times_may_differ_by_two_seconds(source: State, target: State, expected: Mismatch | None) -> None:
-    assert mismatch_of(source, target, NOW_MS) is expected
 
 
 def test_suspects_beyond_the_limit_are_not_kept(monkeypatch: pytest.MonkeyPatch) -> None:
