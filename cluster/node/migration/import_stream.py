@@ -240,7 +240,7 @@ class ImportStream:
         if not cmd.accepts(len(argv)):
             return b"wrong number of arguments"
         denial = server.acl.check(session.user, cmd, argv, session.db.index)
-        if denial is not None and not (cmd.name in UNLISTED_WRITES and self._may_run([b"SET", argv[1], b""])):
+        if denial is not None and not self._is_allowed_like_set(cmd, argv):
             server.acl_adapter.note_denial(self._client, denial.reason, denial.subject(argv))
             return denial.reply_text()
         if cmd.name == b"select":
@@ -256,6 +256,15 @@ class ImportStream:
         if not self._link.takes_data:
             return b"the migration accepts no more data"
         return disk_error(server) or b""
+
+    def _is_allowed_like_set(self, cmd: Command, argv: list[bytes]) -> bool:
+        """Return whether ``+@write`` may not cover a command, and the user may SET all of its keys.
+
+        ACL rules cannot name a command of another compatibility mode, such as VADD under valkey-9.1.
+        """
+        is_unlisted = cmd.name in UNLISTED_WRITES or cmd.name in self._server.commands.of_other_compat_modes
+        keys = keys_of(cmd, argv) if is_unlisted else []
+        return bool(keys) and all(self._may_run([b"SET", key, b""]) for key in keys)
 
     def _may_run(self, argv: list[bytes]) -> bool:
         server = self._server

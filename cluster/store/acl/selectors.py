@@ -90,7 +90,9 @@ class Selector:
         """Return whether the command of this full name may run with the first argument of ``argv``."""
         if self.all_commands:
             return True
-        command = self.catalog.by_name[name]
+        command = self.catalog.by_name.get(name)
+        if command is None:  # A command of another compatibility mode, which only a slot migration sends.
+            return False
         if self.commands & command.bit or command.needs_no_permission:
             return True
         return len(argv) > 1 and argv[1].lower() in self.first_arguments.get(command.bit, ())

@@ -60,11 +60,12 @@ class Node:
         reader.feed(self.client.ask(*words))
         return reader.gets()
 
-    def take(self, data: bytes, *, is_restricted: bool = False) -> str:
+    def take(self, data: bytes, *, is_restricted: bool = False, rules: tuple[str, ...] = ()) -> str:
         """Run the bytes of a source. Return the cause that ends the move, or nothing."""
         client = self.bench.connect()
         if is_restricted:
-            assert client.pipeline(("ACL", "SETUSER", "mover", *RIGHTS), ("AUTH", "mover", "")) == b"+OK\r\n" * 2
+            login = ("ACL", "SETUSER", "mover", *RIGHTS, *rules), ("AUTH", "mover", "")
+            assert client.pipeline(*login) == b"+OK\r\n" * 2
         stream = ImportStream(self.server, client.session, self.link)
         for start in range(0, len(data), 16_384):
             stream.receive(data[start : start + 16_384])
@@ -117,6 +118,24 @@ def test_every_write_and_every_type_arrive_with_the_documented_rights(compat_mod
         check = target.server.acl.check
         denied = {name for name, row in writes_with_keys.items() if check(user, row, [name, *[b"1"] * 9], 0)}
         assert denied <= set(UNLISTED_WRITES)
+
+
+@pytest.mark.parametrize(
+    ("compat_mode", "is_strict", "request_"),
+    [
+        ("valkey-9.1", False, "VADD {t}v VALUES 1 1 e"),
+        ("valkey-9.1", False, "XDELEX {t}v IDS 1 1-1"),
+        ("redis-7.0", True, "HPEXPIREAT {t}v 99999999999999 FIELDS 1 a"),
+        ("redis-8.0", True, "MSETEX 2 {t}u a {t}v b"),
+        ("redis-8.0", False, "DELIFEQ {t}v a"),
+    ],
+)
+def test_command_of_another_compatibility_mode_needs_the_permission_to_set_its_keys(compat_mode, is_strict, request_):
+    for rules, is_allowed in (((), True), (("-set",), False), (("resetkeys", "~{t}u", "~2"), False)):
+        with ServerHarness(compatible_with=compat_mode, strict_compatibility=is_strict) as bench:
+            failure = Node(bench).take(encode(*request_.split()), is_restricted=True, rules=rules)
+
+            assert failure == "" if is_allowed else "NOPERM" in failure
 
 
 @pytest.mark.slow
