@@ -82,6 +82,7 @@ CHANGES: Final = {
     "same bytes, declared": Change("saved", is_declared=True),
     "foreign backup": Change("foreign"),
     "whole directory": Change("old", is_whole_directory=True),
+    "whole directory, declared": Change("old", is_whole_directory=True, is_declared=True),
     "AOF removed": Change(removes=(_AOF,)),
     "AOF removed and off": Change(removes=(_AOF,), turns_aof_off=True),
     "all data removed": Change(removes=_DATA),
@@ -190,9 +191,10 @@ class Case(NamedTuple):
         files = _without(servers.read("a"), _DATA if change.puts_in_place else change.removes)
         servers.write("a", files)
         files |= {path: data for path, data in backup.items() if path not in _without(backup, _DATA)}
+        files = dict(backup) if change.is_whole_directory else files
         if change.is_declared:
             files["nodes.conf.files" if self.mode == "cluster" else "dump.rdb.files"] = b"restore\n"
-        servers.write("a", backup if change.is_whole_directory else files)
+        servers.write("a", files)
         if change.clears_replica:
             servers.write("b", _without(servers.read("b"), _DATA))
 
@@ -250,7 +252,7 @@ class Case(NamedTuple):
             return served == self.winner and (is_kept or not self._erases_replica(served))
         change = CHANGES[self.change]
         # A whole directory is what a crash at the time of the backup would have left, so it may need a declaration.
-        is_allowed = served == self.winner or (change.is_whole_directory and served == "new")
+        is_allowed = served == self.winner or (change.is_whole_directory and not change.is_declared and served == "new")
         if change.puts_in_place:
             return is_allowed and is_kept and has_alarm
         is_crash_in_cluster = (self.mode, self.stop, self.change) == ("cluster", "kill", "none")
@@ -361,7 +363,7 @@ _GROUPS: Final = (
     (("none",), ("kill", "SIGTERM", "SIGTERM loop"), ("none", "older backup"), "in time"),
     (("snapshots",), _ALONE, ("none", "older backup"), "late"),
     (("snapshots",), ("kill",), ("same bytes, declared",), "in time"),
-    (_WITH_FILES, ("kill", "SIGTERM"), ("older backup, declared",), "in time"),
+    (_WITH_FILES, ("kill", "SIGTERM"), ("older backup, declared", "whole directory, declared"), "in time"),
     (_WITH_FILES, ("kill", "SIGTERM"), ("older backup, declared",), "late"),
 )
 """Kinds of persistence, stops and changes, of which each combination runs with this start, in both modes."""
