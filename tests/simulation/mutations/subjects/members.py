@@ -33,7 +33,8 @@ MUTATIONS = [
         "    return source._replace(rows=tuple(map(corrected, source.rows)))",
         "    return source",
         "the second replacement node of a shard becomes a master without slots",
-        "members-lost-shard",
+        test="tests/extensions/bootstrap/test_assignments.py"
+        "::test_a_made_up_shard_id_is_corrected_after_a_failover_in_that_shard",
     ),
     Mutation(
         "address-stays-old",
