@@ -185,7 +185,7 @@ class FaultInjection(Topology):
 
         The method waits until the server has its proper role and data. If the server was a master and a replica has
         taken over, the method waits until the server is a replica. For a replica, it waits for the sync, unless the
-        master cannot send the data. It raises TimeoutError if the wait takes over a minute.
+        master cannot send the data. The method raises TimeoutError if the wait takes over a minute.
 
         The restart ends the faults of this server, but not a network partition. During a partition, the method waits
         only until the server has started.
