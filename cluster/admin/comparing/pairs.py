@@ -3,27 +3,35 @@
 The rule *same moment* prevents a false "equal". For example, replica B lacks one increment of a counter on master A.
 A read finds 7 on A, a client increments the counter, and the next read finds 7 on B. That match proves nothing.
 
-Two states belong to one moment if nothing was written between the reads, or if further reads find the key unchanged.
+Two states belong to one moment if a side had no write between the reads, or if further reads find the key unchanged.
+Only a replication offset shows which writes are still on their way. Without one, equal at one moment is all it means.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from typing import Final, NamedTuple
+from collections import deque
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Final, NamedTuple, TypeAlias
 
 from cluster.admin.cli_context import Context
 from cluster.admin.comparing.sides import Backup, Node, Reading, Servers, Side, read_both
 from cluster.admin.comparing.states import State, States, mismatch_of
-from cluster.admin.loading.equality import Mismatch
+from cluster.admin.loading.equality import Mismatch, is_same_deadline
 from cluster.base.clock import unix_ms
 
 CATCH_UP_MS: Final = 30_000
 _POLL_MS: Final = 2
+_WAITING_BATCHES_MAX: Final = 16
+_REREAD_KEYS_MAX: Final = 32
+
+Batch: TypeAlias = tuple[int, Sequence[bytes]]
+"""A database, and keys in it."""
 
 
 class Look(NamedTuple):
     """The states of some keys on both sides."""
 
+    database: int
     source: States
     target: States
     changing: Collection[bytes] = ()
@@ -52,17 +60,15 @@ class Pair:
     def catch_up(self) -> None:
         """Wait until a side that replicates the other has all of its earlier writes."""
 
-    def read(self, database: int, keys: Sequence[bytes]) -> Look:
-        source, target = read_both(self.source, self.target, database, keys)
-        if not (self.target.has_new_writes() and self.source.has_new_writes()):
-            return Look(source, target)
-        next_source, next_target = read_both(self.source, self.target, database, keys)
-        return Look(next_source, next_target, self._changed(source, next_source) | self._changed(target, next_target))
-
-    def _changed(self, before: States, after: States) -> set[bytes]:
-        """Return the keys that have changed on one side. Two dumps of one value can differ, as during a rehash."""
-        now_ms = self.now_ms()
-        return {key for key, old in before.items() if old != after[key] and self.mismatch(old, after[key], now_ms)}
+    def looks(self, batches: Iterable[Batch]) -> Iterator[Look]:
+        """Read each batch on both sides."""
+        for database, keys in batches:
+            source, target = read_both(self.source, self.target, database, keys)
+            if self.target.has_new_writes() and self.source.has_new_writes():
+                sources, targets = read_both(self.source, self.target, database, keys)
+                yield Look(database, sources, targets, _changed(source, sources) | _changed(target, targets))
+            else:
+                yield Look(database, source, target)
 
 
 class ReplicatedPair(Pair):
@@ -73,27 +79,45 @@ class ReplicatedPair(Pair):
     def __init__(self, context: Context, source: Node, target: Node) -> None:
         super().__init__(source, target)
         self._context = context
-        self._first, self._second = (target, source) if target.is_master else (source, target)
+        self._second, self._first = sorted((source, target), key=lambda node: (node.is_master, node.offset()))
 
     def catch_up(self) -> None:
         offsets = {node: node.offset() for node in (self._first, self._second)}
-        behind, wanted = min(offsets, key=offsets.__getitem__), max(offsets.values())
-        if not (self.lagging or self._context.wait_until(lambda: behind.offset() >= wanted, CATCH_UP_MS, _POLL_MS)):
-            self.lagging.append(behind.name)
+        self._wait_for(min(offsets, key=offsets.__getitem__), max(offsets.values()))
 
-    def read(self, database: int, keys: Sequence[bytes]) -> Look:
-        """Read the second node between two reads of the first. One read is enough if both were at the same offset."""
-        before = after = self._first.read_with_offsets(database, keys)
-        copy = self._read_from(before.last_offset, self._second, database, keys)
-        if not copy.is_at_offset_of(before):
-            after = self._read_from(copy.last_offset, self._first, database, keys)
-        changing = () if copy.is_at_offset_of(after) else self._changed(before.states, after.states)
-        source, target = (after, copy) if self._first is self.source else (copy, after)
-        return Look(source.states, target.states, changing)
+    def _wait_for(self, node: Node, offset: int) -> None:
+        if not (self.lagging or self._context.wait_until(lambda: node.offset() >= offset, CATCH_UP_MS, _POLL_MS)):
+            self.lagging.append(node.name)
+
+    def looks(self, batches: Iterable[Batch]) -> Iterator[Look]:
+        """Read each batch on both sides. While the second node lags, the first one is read ahead."""
+        waiting = deque[tuple[int, Reading]]()
+        for database, keys in batches:
+            reached = self._second.offset() if waiting else 0
+            while waiting and (waiting[0][1].last_offset <= reached or len(waiting) == _WAITING_BATCHES_MAX):
+                yield self._finish(*waiting.popleft())
+            waiting.append((database, self._first.read_with_offsets(database, keys)))
+        while waiting:
+            yield self._finish(*waiting.popleft())
+
+    def _finish(self, database: int, before: Reading) -> Look:
+        """Read the second node, and then the first one again, unless both were at the same offset."""
+        keys, after = list(before.states), before
+        between = self._read_from(before.last_offset, self._second, database, keys)
+        if not between.is_at_offset_of(before):
+            after = self._read_from(between.last_offset, self._first, database, keys)
+        changing = () if between.is_at_offset_of(after) else _changed(before.states, after.states)
+        source, target = (after, between) if self._first is self.source else (between, after)
+        return Look(database, source.states, target.states, changing)
 
     def _read_from(self, offset: int, node: Node, database: int, keys: Sequence[bytes]) -> Reading:
-        """Read a node until it has reached an offset. With pauses, it would always be past that offset already."""
+        """Read a node once it has reached an offset.
+
+        A hot key matches only if the read lands exactly on that offset. So a few keys are reread without a pause.
+        """
         reading = node.read_with_offsets(database, keys)
+        if reading.first_offset < offset and len(keys) > _REREAD_KEYS_MAX:
+            self._wait_for(node, offset)
 
         def has_reached() -> bool:
             nonlocal reading
@@ -104,6 +128,15 @@ class ReplicatedPair(Pair):
         if not (self.lagging or self._context.wait_until(has_reached, CATCH_UP_MS, 0)):
             self.lagging.append(node.name)
         return reading
+
+
+def _changed(before: States, after: States) -> set[bytes]:
+    """Return the keys that may have changed on one side. Before Redis 7.0, two reads of an expiry time can differ."""
+    return {
+        key
+        for key, old in before.items()
+        if old != (new := after[key]) and (old[0] != new[0] or not is_same_deadline(old[1], new[1]))
+    }
 
 
 def pair_of(context: Context, source: Servers | Backup, target: Servers | Backup) -> Pair:

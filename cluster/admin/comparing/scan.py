@@ -36,11 +36,11 @@ def compare_sides(context: Context, source: Servers | Backup, target: Servers | 
     pair.catch_up()
     with context.console.progress("Comparing", first.key_count + second.key_count) as bar:
         key_count = done = 0
-        for database, look in _looks(first, pair):
+        for look in _looks(first, pair):
             keys = _disagreeing(look, pair)
-            suspects.add(database, keys)
+            suspects.add(look.database, keys)
             if isinstance(first, Backup):
-                first.keep(database, ((key, look.source[key]) for key in keys))
+                first.keep(look.database, ((key, look.source[key]) for key in keys))
             bar.show(done := (key_count := key_count + len(look.source)))
             if suspects.has_overflowed:
                 break
@@ -53,16 +53,14 @@ def compare_sides(context: Context, source: Servers | Backup, target: Servers | 
     return Outcome(key_count, findings, _libraries(context, pair), suspects.has_overflowed, pair.lagging)
 
 
-def _looks(first: Servers | Backup, pair: Pair) -> Iterator[tuple[int, Look]]:
-    """Yield the keys of ``first`` in batches of limited size, each with its database. ``first`` counts as source."""
+def _looks(first: Servers | Backup, pair: Pair) -> Iterator[Look]:
+    """Read the keys of ``first`` on both sides, in batches of limited size. A backup counts as the source in them."""
     if isinstance(first, Backup):
         second = pair.source if first is pair.target else pair.target
-        for database, states in first.states():
-            yield database, Look(states, second.read(database, list(states)))
-        return
-    for database, keys in first.names():
-        for batch in bounded(keys, first.sizes(database, keys)):
-            yield database, pair.read(database, batch)
+        return (Look(database, states, second.read(database, list(states))) for database, states in first.states())
+    return pair.looks(
+        (database, batch) for database, keys in first.names() for batch in bounded(keys, first.sizes(database, keys))
+    )
 
 
 def _disagreeing(look: Look, pair: Pair) -> list[bytes]:

@@ -130,8 +130,12 @@ class Servers:
         return {key: (payload, left if left < 0 else now_ms + left) for key, (payload, left) in found.items()}
 
     def has_new_writes(self) -> bool:
-        read, known = self.router.context.read_with_retries, self._write_counts
-        self._write_counts = [read(_read_write_count, self.router.link(node.address)) for node in self.surveys]
+        links, known = [self.router.link(node.address) for node in self.surveys], self._write_counts
+        for link in links:
+            link.send("INFO", "persistence")
+        replies = [link.receive(self.router.timeout_s) for link in links]
+        infos = [info_fields(text_of(reply)) if isinstance(reply, bytes) else {} for reply in replies]
+        self._write_counts = list(map(_write_count, infos))
         return self._write_counts != known
 
     def only_node(self) -> Node:
@@ -222,12 +226,8 @@ def _offset(info: Mapping[str, str]) -> int:
     return int(info.get("slave_repl_offset") or info.get("master_repl_offset", "0"))
 
 
-def _read_write_count(link: Link) -> object:
-    return _write_count(read_info(link, "persistence"))
-
-
 def _write_count(info: Mapping[str, str]) -> object:
-    """Return a value that changes with each write. If the server hides its count, the value equals no other."""
+    """Return a value that changes with each write. Without a count in ``info``, the value equals no other."""
     return info.get("rdb_changes_since_last_save", object()), info.get("rdb_last_save_time")
 
 

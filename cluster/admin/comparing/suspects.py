@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import attrs
 
 from cluster.admin.cli_context import Context
-from cluster.admin.comparing.pairs import Look, Pair
+from cluster.admin.comparing.pairs import Batch, Look, Pair
 from cluster.admin.comparing.states import State
 from cluster.admin.loading.equality import Mismatch
 from cluster.admin.loading.key_loader import BATCH_KEYS, bounded
@@ -59,7 +59,8 @@ class Suspect:
         if digests is not None and digests == self.digests:
             return False
         self.digests, self.changed_ms = digests, read_ms
-        self.mismatch = pair.mismatch(source, target, pair.now_ms())
+        if digests is not None or self.mismatch is None:  # Decoding a large key in each look would leave few looks.
+            self.mismatch = pair.mismatch(source, target, pair.now_ms())
         return digests is not None and self.mismatch is None
 
     def is_still(self, look_ms: int) -> bool:
@@ -108,12 +109,15 @@ class Suspects:
                 yield Finding(database, key, suspect.mismatch or Mismatch.VALUE, is_decided)
 
     def _look(self, context: Context, pair: Pair) -> None:
+        for look in pair.looks(self._batches(pair)):
+            known, read_ms = self._keys[look.database], context.now_ms()
+            for key in look.source:
+                if known[key].agrees(key, look, pair, read_ms):
+                    del known[key]
+
+    def _batches(self, pair: Pair) -> Iterator[Batch]:
         for database, known in self._keys.items():
             names = list(known)
             for keys in (names[start : start + BATCH_KEYS] for start in range(0, len(names), BATCH_KEYS)):
                 sizes = map(max, pair.source.sizes(database, keys), pair.target.sizes(database, keys))
-                for batch in bounded(keys, sizes):
-                    look, read_ms = pair.read(database, batch), context.now_ms()
-                    for key in batch:
-                        if known[key].agrees(key, look, pair, read_ms):
-                            del known[key]
+                yield from ((database, batch) for batch in bounded(keys, sizes))

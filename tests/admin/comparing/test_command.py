@@ -190,6 +190,24 @@ def test_replicas_are_compared_with_their_master_after_they_have_caught_up(monke
         assert "has not caught up" in compare(master, replica)["error"]
 
 
+@pytest.mark.ci
+def test_match_that_an_increment_between_the_reads_has_caused_does_not_count(servers, monkeypatch) -> None:
+    """The target lacks one increment. Each time the source has been read, a client increments both."""
+    source, target, _ = servers
+    source.call("SET", "counter", 1)
+    target.call("SET", "counter", 0)
+
+    def read_around_an_increment(one, other, database, keys):
+        ones = one.read(database, keys)
+        for server in (source, target):
+            server.call("INCR", "counter")
+        return ones, other.read(database, keys)
+
+    monkeypatch.setattr(pairs, "read_both", read_around_an_increment)
+
+    assert [row["name"] for row in compare(source, target)["undecided"]] == ["counter"]
+
+
 @pytest.mark.parametrize("error", [-1, 1])
 def test_hot_counter_is_equal_until_its_replica_is_off_by_one(error: int, monkeypatch: pytest.MonkeyPatch) -> None:
     with OurNode() as master, OurNode(replicaof=f"127.0.0.1 {master.port}", replica_read_only="no") as replica:

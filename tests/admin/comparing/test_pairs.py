@@ -42,8 +42,25 @@ class CountingNode:
         return Reading(dict.fromkeys(keys, text(value)), first, last)
 
 
+@attrs.define(eq=False)
+class ListedNode:
+    """A node whose reads find these offsets, with a counter of the same value."""
+
+    offsets: list[int]
+    is_master: bool
+    name = "node"
+    surveys = ()
+
+    def offset(self):
+        return 0
+
+    def read_with_offsets(self, _database, keys):
+        offset = self.offsets.pop(0)
+        return Reading(dict.fromkeys(keys, text(offset)), offset, offset)
+
+
 def matches(pair, looks):
-    found = (pair.read(0, [b"k"]) for _ in range(looks))
+    found = (look for _ in range(looks) for look in pair.looks([(0, [b"k"])]))
     return sum(not look.changing and look.source == look.target for look in found)
 
 
@@ -56,18 +73,31 @@ def test_hot_counter_of_a_replica_matches_only_if_it_is_right(masters, error):
     assert bool(matches(ReplicatedPair(person_at(ModelCluster()).context, source, target), 150)) is (error == 0)
 
 
-def test_hot_counter_that_changes_with_every_round_trip_matches_at_a_common_offset():
-    class Trailing(CountingNode):
+@pytest.mark.parametrize(("master", "replica"), [([5], [3, 4, 5]), ([5, 7], [7])], ids=["first read", "second read"])
+def test_hot_counter_matches_at_a_common_offset(master, replica):
+    nodes = ListedNode(replica, is_master=False), ListedNode(master, is_master=True)
+
+    assert matches(ReplicatedPair(person_at(ModelCluster()).context, *nodes), 1)
+
+
+def test_lagging_replica_is_not_flooded_with_reads_and_the_waits_overlap():
+    context, lag_ms, reads = person_at(ModelCluster()).context, 1000, []
+
+    class TimedNode(ListedNode):
+        def offset(self):
+            return context.now_ms() - (0 if self.is_master else lag_ms)
+
         def read_with_offsets(self, _database, keys):
-            self.stream.length += 1
-            offset = self.stream.length - (0 if self.is_master else 3)
-            return Reading(dict.fromkeys(keys, text(offset)), offset, offset)
+            reads.append(self.is_master)
+            return Reading(dict.fromkeys(keys, text(1)), self.offset(), self.offset())
 
-    stream = Stream(random.Random(1))
+    pair, began_ms = ReplicatedPair(context, TimedNode([], True), TimedNode([], False)), context.now_ms()
 
-    assert matches(
-        ReplicatedPair(person_at(ModelCluster()).context, Trailing(stream, False), Trailing(stream, True)), 1
-    )
+    looks = list(pair.looks([(0, [b"%d" % number for number in range(100)])] * 32))
+
+    assert len(looks) == 32 and not any(look.changing for look in looks)
+    assert reads.count(False) <= 2 * 32
+    assert 0 < context.now_ms() - began_ms < 3 * lag_ms
 
 
 @pytest.mark.parametrize("error", [-1, 0, 1])

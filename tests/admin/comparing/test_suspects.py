@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable
 
 import pytest
@@ -37,6 +38,12 @@ def test_suspect_is_equal_if_a_write_arrives_late() -> None:
 
 def test_counter_whose_copy_is_always_one_look_behind_is_undecided() -> None:
     assert verdicts(text, lambda ms: text(ms - 10)) == [(Mismatch.VALUE, False)]
+
+
+def test_suspect_that_matches_only_while_it_changes_is_undecided() -> None:
+    ticks, other_ticks = itertools.count(), itertools.count()
+
+    assert verdicts(lambda _: text(next(ticks)), lambda _: text(next(other_ticks))) == [(Mismatch.VALUE, False)]
 
 
 def test_slow_look_does_not_make_a_changing_key_count_as_still(monkeypatch: pytest.MonkeyPatch) -> None:
