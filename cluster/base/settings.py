@@ -254,7 +254,7 @@ class Settings:
     repl_backlog_size: int = 1 << 20  # bytes of the command stream kept for partial resynchronisation
     repl_backlog_ttl: int = 3600  # seconds for which a master without replicas keeps the backlog; 0: for ever
     # a list of data types, such as `ReJSON-RL` for JSON. A master asks each Redis or Valkey replica which types it
-    # supports, and uses this list if the replica does not answer
+    # supports. If the replica does not answer, this list counts as its answer
     replica_types: str = ""
     replica_priority: int = 100  # Sentinel promotes the replica with the lowest value; 0: never promote this replica
     # save the writes that a failover loses, and write a snapshot before discarding keys that no other node is known to

@@ -258,9 +258,10 @@ class ImportStream:
         return disk_error(server) or b""
 
     def _is_allowed_like_set(self, cmd: Command, argv: list[bytes]) -> bool:
-        """Return whether ``+@write`` may not cover a command, and the user may SET all of its keys.
+        """Return whether the permission to SET its keys allows a command that the user's rules refuse.
 
-        ACL rules cannot name a command of another compatibility mode, such as VADD under valkey-9.1.
+        This applies to UNLISTED_WRITES and to the commands of other compatibility modes, such as VADD under valkey-9.1,
+        because ``+@write`` does not always include them.
         """
         is_unlisted = cmd.name in UNLISTED_WRITES or cmd.name in self._server.commands.of_other_compat_modes
         keys = keys_of(cmd, argv) if is_unlisted else []

@@ -135,7 +135,7 @@ def test_command_of_another_compatibility_mode_needs_the_permission_to_set_its_k
         with ServerHarness(compatible_with=compat_mode, strict_compatibility=is_strict) as bench:
             failure = Node(bench).take(encode(*request_.split()), is_restricted=True, rules=rules)
 
-            assert failure == "" if is_allowed else "NOPERM" in failure
+            assert (failure == "") if is_allowed else ("NOPERM" in failure)
 
 
 @pytest.mark.slow
