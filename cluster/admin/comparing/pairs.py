@@ -4,7 +4,8 @@ The rule *same moment* prevents a false "equal". For example, replica B lacks on
 A read finds 7 on A, a client increments the counter, and the next read finds 7 on B. That match proves nothing.
 
 Two states belong to one moment if a side had no write between the reads, or if further reads find the key unchanged.
-Only a replication offset shows which writes are still on their way. Without one, equal at one moment is all it means.
+Only replication offsets show which writes are still on their way. Without them, a match proves less: the sides were
+equal at one moment.
 """
 
 from __future__ import annotations
@@ -17,12 +18,13 @@ from cluster.admin.cli_context import Context
 from cluster.admin.comparing.sides import Backup, Node, Reading, Servers, Side, read_both
 from cluster.admin.comparing.states import State, States, mismatch_of
 from cluster.admin.loading.equality import Mismatch, is_same_deadline
+from cluster.admin.loading.key_loader import BATCH_BYTES
 from cluster.base.clock import unix_ms
 
 CATCH_UP_MS: Final = 30_000
 _POLL_MS: Final = 2
 _WAITING_BATCHES_MAX: Final = 16
-_REREAD_KEYS_MAX: Final = 32
+_WAITING_BYTES_MAX: Final = _WAITING_BATCHES_MAX * BATCH_BYTES
 
 Batch: TypeAlias = tuple[int, Sequence[bytes]]
 """A database, and keys in it."""
@@ -36,6 +38,18 @@ class Look(NamedTuple):
     target: States
     changing: Collection[bytes] = ()
     """The keys whose two states may belong to different moments."""
+
+
+class _Waiting(NamedTuple):
+    """A batch that has been read on the first node of a replicated pair."""
+
+    database: int
+    reading: Reading
+    size_bytes: int
+
+
+def _is_full(waiting: Collection[_Waiting]) -> bool:
+    return len(waiting) >= _WAITING_BATCHES_MAX or sum(batch.size_bytes for batch in waiting) >= _WAITING_BYTES_MAX
 
 
 class Pair:
@@ -60,8 +74,8 @@ class Pair:
     def catch_up(self) -> None:
         """Wait until a side that replicates the other has all of its earlier writes."""
 
-    def looks(self, batches: Iterable[Batch]) -> Iterator[Look]:
-        """Read each batch on both sides."""
+    def looks(self, batches: Iterable[Batch], *, rereads: bool = False) -> Iterator[Look]:
+        """Read each batch on both sides. With ``rereads``, a replica that lags is read again and again, not polled."""
         for database, keys in batches:
             source, target = read_both(self.source, self.target, database, keys)
             if self.target.has_new_writes() and self.source.has_new_writes():
@@ -89,35 +103,37 @@ class ReplicatedPair(Pair):
         if not (self.lagging or self._context.wait_until(lambda: node.offset() >= offset, CATCH_UP_MS, _POLL_MS)):
             self.lagging.append(node.name)
 
-    def looks(self, batches: Iterable[Batch]) -> Iterator[Look]:
+    def looks(self, batches: Iterable[Batch], *, rereads: bool = False) -> Iterator[Look]:
         """Read each batch on both sides. While the second node lags, the first one is read ahead."""
-        waiting = deque[tuple[int, Reading]]()
+        waiting = deque[_Waiting]()
         for database, keys in batches:
             reached = self._second.offset() if waiting else 0
-            while waiting and (waiting[0][1].last_offset <= reached or len(waiting) == _WAITING_BATCHES_MAX):
-                yield self._finish(*waiting.popleft())
-            waiting.append((database, self._first.read_with_offsets(database, keys)))
+            while waiting and (waiting[0].reading.last_offset <= reached or _is_full(waiting)):
+                yield self._finish(waiting.popleft(), rereads)
+            reading = self._first.read_with_offsets(database, keys)
+            waiting.append(_Waiting(database, reading, sum(len(state[0] or b"") for state in reading.states.values())))
         while waiting:
-            yield self._finish(*waiting.popleft())
+            yield self._finish(waiting.popleft(), rereads)
 
-    def _finish(self, database: int, before: Reading) -> Look:
+    def _finish(self, batch: _Waiting, rereads: bool) -> Look:
         """Read the second node, and then the first one again, unless both were at the same offset."""
-        keys, after = list(before.states), before
-        between = self._read_from(before.last_offset, self._second, database, keys)
+        before = after = batch.reading
+        between = self._read_from(before.last_offset, self._second, batch, rereads)
         if not between.is_at_offset_of(before):
-            after = self._read_from(between.last_offset, self._first, database, keys)
+            after = self._read_from(between.last_offset, self._first, batch, rereads)
         changing = () if between.is_at_offset_of(after) else _changed(before.states, after.states)
         source, target = (after, between) if self._first is self.source else (between, after)
-        return Look(database, source.states, target.states, changing)
+        return Look(batch.database, source.states, target.states, changing)
 
-    def _read_from(self, offset: int, node: Node, database: int, keys: Sequence[bytes]) -> Reading:
+    def _read_from(self, offset: int, node: Node, batch: _Waiting, rereads: bool) -> Reading:
         """Read a node once it has reached an offset.
 
-        A hot key matches only if the read lands exactly on that offset. So a few keys are reread without a pause.
+        A hot key matches only if the read lands exactly on that offset, which is unlikely after a pause.
         """
-        reading = node.read_with_offsets(database, keys)
-        if reading.first_offset < offset and len(keys) > _REREAD_KEYS_MAX:
+        database, keys = batch.database, list(batch.reading.states)
+        if not rereads:
             self._wait_for(node, offset)
+        reading = node.read_with_offsets(database, keys)
 
         def has_reached() -> bool:
             nonlocal reading
@@ -131,7 +147,11 @@ class ReplicatedPair(Pair):
 
 
 def _changed(before: States, after: States) -> set[bytes]:
-    """Return the keys that may have changed on one side. Before Redis 7.0, two reads of an expiry time can differ."""
+    """Return the keys that may have changed on one side.
+
+    Two dumps of one value can differ, as during a rehash, which only costs another look. Before Redis 7.0, two reads of
+    an expiry time usually differ, so that needs a tolerance.
+    """
     return {
         key
         for key, old in before.items()

@@ -109,7 +109,7 @@ class Suspects:
                 yield Finding(database, key, suspect.mismatch or Mismatch.VALUE, is_decided)
 
     def _look(self, context: Context, pair: Pair) -> None:
-        for look in pair.looks(self._batches(pair)):
+        for look in pair.looks(self._batches(pair), rereads=len(self) <= BATCH_KEYS):
             known, read_ms = self._keys[look.database], context.now_ms()
             for key in look.source:
                 if known[key].agrees(key, look, pair, read_ms):

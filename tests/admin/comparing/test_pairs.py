@@ -60,7 +60,7 @@ class ListedNode:
 
 
 def matches(pair, looks):
-    found = (look for _ in range(looks) for look in pair.looks([(0, [b"k"])]))
+    found = (look for _ in range(looks) for look in pair.looks([(0, [b"k"])], rereads=True))
     return sum(not look.changing and look.source == look.target for look in found)
 
 
@@ -80,8 +80,9 @@ def test_hot_counter_matches_at_a_common_offset(master, replica):
     assert matches(ReplicatedPair(person_at(ModelCluster()).context, *nodes), 1)
 
 
-def test_lagging_replica_is_not_flooded_with_reads_and_the_waits_overlap():
-    context, lag_ms, reads = person_at(ModelCluster()).context, 1000, []
+@pytest.mark.parametrize(("value_bytes", "read_ahead"), [(1, 16), (8 << 20, 2)])
+def test_lagging_replica_is_read_once_for_each_batch_while_the_master_is_read_ahead(value_bytes, read_ahead):
+    context, lag_ms, reads, state = person_at(ModelCluster()).context, 1000, [], (bytes(value_bytes), -1)
 
     class TimedNode(ListedNode):
         def offset(self):
@@ -89,15 +90,15 @@ def test_lagging_replica_is_not_flooded_with_reads_and_the_waits_overlap():
 
         def read_with_offsets(self, _database, keys):
             reads.append(self.is_master)
-            return Reading(dict.fromkeys(keys, text(1)), self.offset(), self.offset())
+            return Reading(dict.fromkeys(keys, state), self.offset(), self.offset())
 
     pair, began_ms = ReplicatedPair(context, TimedNode([], True), TimedNode([], False)), context.now_ms()
 
-    looks = list(pair.looks([(0, [b"%d" % number for number in range(100)])] * 32))
+    looks = list(pair.looks([(0, [b"k"])] * 2 * read_ahead))
 
-    assert len(looks) == 32 and not any(look.changing for look in looks)
-    assert reads.count(False) <= 2 * 32
-    assert 0 < context.now_ms() - began_ms < 3 * lag_ms
+    assert len(looks) == reads.count(False) == 2 * read_ahead and not any(look.changing for look in looks)
+    assert reads.index(False) == read_ahead
+    assert context.now_ms() - began_ms < 3 * lag_ms
 
 
 @pytest.mark.parametrize("error", [-1, 0, 1])
