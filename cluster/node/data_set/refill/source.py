@@ -48,6 +48,16 @@ def _claims(server: Server) -> str:
     return " ".join(",".join(map(str, [epoch, *bits_to_ranges(slots)])) for epoch, slots in claims if slots)
 
 
+def _loads_full_sync(server: Server) -> bool:
+    """Return whether this replica has received a whole snapshot, and has not finished loading it.
+
+    Its old history then says nothing about the data that it is going to have. Suppose that B is behind the files of
+    master A, and receives A's newer data just before A crashes. Told B's old history, A would not wait for that data.
+    """
+    transfer = server.replication.state.transfer
+    return transfer is not None and transfer.is_received
+
+
 def status(server: Server) -> str:
     """Return the fields that ``parse_report`` reads."""
     replication, myself = server.replication, server.cluster and server.cluster.myself
@@ -62,14 +72,15 @@ def status(server: Server) -> str:
         if server.data.starting_files is None
         else server.data.starting_files.history
     )
+    is_replaced = _loads_full_sync(server)
     data_bytes = server.keyspace.table_bytes()
     fields = {
         "role": "slave" if server.loader.is_replica() else "master",
-        "loading": int(is_busy),
+        "loading": int(is_busy or is_replaced),
         "master_link_status": "up" if is_linked else "down",
-        "busy": int(server.scripting.is_busy),
-        "replica_history": history or "",
-        "offer": int(may_deliver(server)),
+        "busy": int(server.scripting.is_busy or (is_replaced and not server.loader.is_loading)),
+        "replica_history": "" if is_replaced else history or "",
+        "offer": int(is_replaced or may_deliver(server)),
         "has_keys": int(replication.has_keys()),
         "data_bytes": min(data_bytes, server.settings.maxmemory or data_bytes),
         "node_id": myself.node_id if myself else "",
