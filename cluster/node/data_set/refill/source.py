@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from cluster.base.resp.info_text import info_line
 from cluster.slots.ranges import bits_to_ranges
+from cluster.store.replication.history import ReplicationHistory
 from cluster.store.replication.state import ALTERED
 
 if TYPE_CHECKING:
@@ -48,14 +49,16 @@ def _claims(server: Server) -> str:
     return " ".join(",".join(map(str, [epoch, *bits_to_ranges(slots)])) for epoch, slots in claims if slots)
 
 
-def _loads_full_sync(server: Server) -> bool:
-    """Return whether this replica has received a whole snapshot, and has not finished loading it.
+def _received_history(server: Server) -> ReplicationHistory | None:
+    """Return the history of a full sync that this replica has received whole and not yet loaded, or else None.
 
-    Its old history then says nothing about the data that it is going to have. Suppose that B is behind the files of
-    master A, and receives A's newer data just before A crashes. Told B's old history, A would not wait for that data.
+    Suppose that B is behind the files of master A, and receives A's newer data just before A crashes. A must wait for
+    that data, although B does not have it in memory yet. If the snapshot names no position, the history is unknown.
     """
     transfer = server.replication.state.transfer
-    return transfer is not None and transfer.is_received
+    if transfer is None or not transfer.is_received:
+        return None
+    return transfer.history if transfer.history.position else ReplicationHistory()
 
 
 def status(server: Server) -> str:
@@ -72,15 +75,16 @@ def status(server: Server) -> str:
         if server.data.starting_files is None
         else server.data.starting_files.history
     )
-    is_replaced = _loads_full_sync(server)
+    received = _received_history(server)
+    loads_full_sync = received is not None
     data_bytes = server.keyspace.table_bytes()
     fields = {
         "role": "slave" if server.loader.is_replica() else "master",
-        "loading": int(is_busy or is_replaced),
+        "loading": int(is_busy or loads_full_sync),
         "master_link_status": "up" if is_linked else "down",
-        "busy": int(server.scripting.is_busy or (is_replaced and not server.loader.is_loading)),
-        "replica_history": "" if is_replaced else history or "",
-        "offer": int(is_replaced or may_deliver(server)),
+        "busy": int(server.scripting.is_busy or (loads_full_sync and not server.loader.is_loading)),
+        "replica_history": received or history or "",
+        "offer": int(loads_full_sync or may_deliver(server)),
         "has_keys": int(replication.has_keys()),
         "data_bytes": min(data_bytes, server.settings.maxmemory or data_bytes),
         "node_id": myself.node_id if myself else "",
