@@ -2,13 +2,18 @@
 
 import pytest
 
-from cluster.simulation.script import Script, run, steps_in
+from cluster.simulation.script import Script, perform, run, steps_in
+from cluster.simulation.world import World
+from cluster.store.replication.history import parse_history
 
 
-def crash_during_the_load(set_up: str, slowness: str, expectation: str, appendonly: str = "no") -> None:
+def crash_during_the_load(
+    set_up: str, slowness: str, expectation: str, setting: str = "repl-diskless-sync yes"
+) -> None:
     """The replica's old data is older than the master's snapshot, and the full sync is newer."""
     steps = f"""
-        set appendonly {appendonly}
+        set appendonly no
+        set {setting}
         set repl-backlog-size 16384
         set cluster-node-timeout 15000
         {set_up}
@@ -43,5 +48,31 @@ def test_refill_waits_for_a_replica_that_loads_a_full_sync(set_up: str, slowness
     crash_during_the_load(set_up, slowness, "expect-log m Refilled 4000")
 
 
-def test_master_whose_aof_has_the_data_of_the_full_sync_does_not_wait_for_the_load() -> None:
-    crash_during_the_load("servers 2", "load-time r 3000", "wait 1500\nexpect m serving", appendonly="yes")
+def test_refill_waits_for_the_writes_that_follow_a_full_sync_from_disk() -> None:
+    """That full sync is the master's own snapshot, so only the stream behind it is newer."""
+    crash_during_the_load("servers 2", "load-time r 1000", "expect-log m Refilled 4000", "repl-diskless-sync no")
+
+
+def test_replica_reports_the_received_history_until_a_slow_fsync_makes_it_offer_its_old_data() -> None:
+    world = World(1, appendonly=False, repl_backlog_size=16384)
+    perform(world, "servers 2")
+    master, replica = world.nodes
+    for step in (
+        "slow-disk node1 12000",
+        "freeze node1",
+        "send node0 CLIENT KILL TYPE replica",
+        "fill-stream node0 60000",
+    ):
+        perform(world, step)
+    for step in ("wait 100", "thaw node1", "until node1 received 8000", "wait 100"):
+        perform(world, step)
+
+    def report():
+        lines = replica.command("REPLCONF", "REFILL", "STATUS").decode().splitlines()
+        fields = dict(line.split(":", 1) for line in lines)
+        return fields["loading"], parse_history(fields["replica_history"]).position.offset > 60_000
+
+    assert report() == ("1", True)
+    master.kill()
+    world.run(6000)
+    assert report() == ("0", False)

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from cluster.base import clock
 from cluster.base.resp.info_text import info_line
 from cluster.slots.ranges import bits_to_ranges
 from cluster.store.replication.history import ReplicationHistory
+from cluster.store.replication.refill import ABSENT_MS
 from cluster.store.replication.state import ALTERED
 
 if TYPE_CHECKING:
@@ -53,12 +55,15 @@ def _received_history(server: Server) -> ReplicationHistory | None:
     """Return the history of a full sync that this replica has received whole and not yet loaded, or else None.
 
     Suppose that B is behind the files of master A, and receives A's newer data just before A crashes. A must wait for
-    that data, although B does not have it in memory yet. If the snapshot names no position, the history is unknown.
+    that data, although B does not have it in memory yet. The history is unknown if the snapshot names no position,
+    and also if it came from A's disk: A then streams further writes without waiting for B's load.
     """
     transfer = server.replication.state.transfer
     if transfer is None or not transfer.is_received:
         return None
-    return transfer.history if transfer.history.position else ReplicationHistory()
+    if not server.loader.is_loading and clock.monotonic_ms() - transfer.last_io_ms > ABSENT_MS // 2:
+        return None  # The fsync of the snapshot may outlast A's wait. Then B's old data is better than none.
+    return transfer.history if transfer.history.position and not transfer.total_bytes else ReplicationHistory()
 
 
 def status(server: Server) -> str:
