@@ -81,4 +81,7 @@ def test_changes_give_the_document_of_the_model(start: Any, is_open: bool, data:
             model = rebuilt(model, places, command, new)
             expected = json.dumps(model, separators=(",", ":"), ensure_ascii=False).encode()
             stored = bench.server.keyspace.databases[0].peek(b"k")
+            if command == "DEL" and not model:  # JSON.DEL deletes the key when it empties the root.
+                assert stored is None
+                break
             assert (stored.text, stored.size) == (expected, len(expected))
