@@ -141,6 +141,18 @@ class EventPair(Pair):
         self.same(f"what {requests[0]!r} caused", *heard)
         return ours
 
+    def exchange_payloads(self, connection: int, source: bytes, target: bytes) -> None:
+        """A bitmap can reach ``proto-max-bulk-len``. Our DUMP does not compress it, so its payload exceeds that."""
+        self._set_bulk_limit(b"2mb")
+        try:
+            super().exchange_payloads(connection, source, target)
+        finally:
+            self._set_bulk_limit(b"1mb")
+
+    def _set_bulk_limit(self, limit: bytes) -> None:
+        for side in self.sides:
+            assert side.observer.ask(b"CONFIG", b"SET", b"proto-max-bulk-len", limit) == b"+OK\r\n"
+
     def close(self) -> None:
         self.stop_listening()
         super().close()
@@ -168,6 +180,15 @@ def test_any_requests_are_followed_by_the_same_events(pair: EventPair, steps: li
     methods = {"ask": "assert_same_reply", "expire": "let_expire", "restore": "exchange_payloads"}
     pair.play([methodcaller(methods[what], *arguments) for what, *arguments in steps])
     pair.same("pushes", *pair.stop_listening())
+
+
+def test_restore_of_the_longest_bitmap_causes_the_same_events(pair: EventPair) -> None:
+    pair.begin()
+    pair.assert_same_reply(0, (b"SETBIT", b"{t}a", b"8388607", b"1"))
+
+    pair.exchange_payloads(0, b"{t}a", b"{t}b")
+
+    assert [side.observer.ask(b"STRLEN", b"{t}b") for side in pair.sides] == [b":1048576\r\n"] * 2
 
 
 @pytest.mark.parametrize(
