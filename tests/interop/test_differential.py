@@ -23,8 +23,11 @@ _REQUESTS: list[Requests] = [strings.requests, keyspace.requests, transactions.r
 
 
 def _mangled(requests: Requests) -> Requests:
-    """Draw requests with a missing, additional or misplaced word."""
-    stray = st.one_of(words("GET NX XX EX 1 REPLACE COUNT MATCH"), keys)
+    """Draw requests with a missing, additional or misplaced word.
+
+    The stray number is 0, because another one could become a short TTL, as in ``PX 1``, and race the servers' clocks.
+    """
+    stray = st.one_of(words("GET NX XX EX 0 REPLACE COUNT MATCH"), keys)
 
     def mangle(request: Request, cut: int, stray_word: bytes | None) -> Request:
         kept = request[: max(1, len(request) - cut)]

@@ -81,6 +81,7 @@ def test_a_master_and_its_replica() -> None:
         follow(replica, master)
         for request in ("SET a 1 EX 1000", "GET a", "GET", "SELECT 3", "SET b 1", "DEBUG SLEEP 0.03"):
             client.ask(*request.split())
+        master.call("CONFIG", "SET", "latency-monitor-threshold", "0")  # A later slow command would replace the spike.
         found = compare_with_exporter(master)
         compare_with_exporter(replica)
     assert {f"redis_{name}" for name in DASHBOARD.split()} <= {name.partition("{")[0] for name in found}
