@@ -13,7 +13,7 @@ END: Final = "<!-- end -->\n"
 HEAD: Final = "| lower is better | Hashslot | Valkey 9.1 | ratio |\n|---|---|---|---|\n"
 SHOWN: Final = (
     (
-        "write pause after `kill -9` of a master that has no AOF (Hashslot with fast failover)",
+        "time without writes after `kill -9` of a master (AOF off; Hashslot uses fast failover)",
         "full-load",
         "pause, SIGKILL",
     ),
@@ -21,7 +21,7 @@ SHOWN: Final = (
     ("time to rebalance a million keys from three masters to four", "cluster-life", "rebalance"),
     ("time to restore a backup of a million keys (Valkey restarts from its files)", "cluster-life", "restore"),
     ("CPU time per pipelined request on a busy master with AOF, ACL and TLS", "production", "production, master"),
-    ("CPU time for the same request with the mixed build", "production", "production, mixed build, master"),
+    ("the same measurement with the mixed build", "production", "production, mixed build, master"),
     ("CPU time per request on a nearly idle master", "sparse-load", "sparse load, master"),
     (
         "median latency of a `GET` while other clients send long pipelines",

@@ -37,8 +37,9 @@ def test_the_cli_accepts_every_call() -> None:
 
 
 def test_the_source_has_every_error_text() -> None:
-    labels = re.findall(r"^(?:\||###) (`[A-Zi][^|\n]*)", (DIRECTORY / "troubleshooting.md").read_text(), re.M)
-    texts = {text for label in labels for text in re.findall(r"`([^`]+)`", label)}
+    page = (DIRECTORY / "troubleshooting.md").read_text()
+    labels = re.findall(r"^(?:\||###) (`[A-Zi][^|\n]*(?:\| `[^|\n]*)?)", page, re.M)
+    texts = {part for label in labels for text in re.findall(r"`([^`]+)`", label) for part in text.split(" … ")}
     source = "".join(path.read_text() for path in (REPOSITORY / "cluster").rglob("*.py"))
 
     assert len(texts) > 30
