@@ -40,7 +40,7 @@ def main(arguments: list[str]) -> int:
     results = runner.results(steps)
     print(f"\n{table(results)}")
     if is_complete(results):
-        method = f"Measured on {__version__} with `SEED={options.seed} MINUTES={options.minutes:g}`"
+        method = f"Measured on {__version__} with `MINUTES={options.minutes:g}`"
         publish(ROOT / "checks/CHECKS.md", f"{method}: {summary(results)}\n")
         print("No step has failed, and checks/CHECKS.md now says so.")
     if remaining := [step.name for step in chosen if not has_passed(results[step.name])]:
