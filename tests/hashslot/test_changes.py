@@ -13,6 +13,7 @@ import redis
 
 from hashslot import changes
 from tests.support.tutorials import ExampleTerminal
+from tests.support.waiting import eventually
 
 
 @pytest.mark.parametrize(
@@ -55,12 +56,18 @@ def value_on(port: int) -> object:
         return client.get("hello")
 
 
+def try_to_delete(directory: Path) -> bool:
+    """Return whether the directory is gone. It stays if a running server saves a file in it during the deletion."""
+    shutil.rmtree(directory, ignore_errors=True)
+    return not directory.exists()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("is_deleted", [True, False], ids=["deleted data", "edited common.conf"])
 def test_an_example_names_a_restart_that_works(started, is_deleted: bool) -> None:
     terminal, example, port = started
     if is_deleted:
-        shutil.rmtree(terminal.example / "data")
+        eventually(lambda: try_to_delete(terminal.example / "data"))
     else:
         with (terminal.example / "common.conf").open("a") as file:
             file.write("maxmemory 50mb\n")
